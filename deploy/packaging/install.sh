@@ -52,24 +52,14 @@ esac
 
 echo "$sha256  $folder/$file" | sha256sum --check --status || fail "$file has another checksum: nothing was installed"
 
-# The link puts our containerd before one that is installed later. An upgrade keeps the runtime that the node has.
 own=$prefix/lib/trireme
-if [ ! -e "$prefix/bin/trireme" ] && ! has trireme && ! has containerd; then
-    mkdir -p "$own"
-    ln -sfn containerd "$own/preferred"
-fi
 tar --extract --gzip --file "$folder/$file" --directory "$prefix" --strip-components 1 --no-same-owner ||
     fail "extracting $file to $prefix failed"
 "$prefix/bin/trireme" --version || fail "$prefix/bin/trireme doesn't start; it needs glibc 2.34 or later, and libgcc"
 
-if [ -L "$own/preferred" ] || ! has containerd; then
-    echo "Nodes use the containerd in $own"
-else
-    echo "Nodes use this machine's containerd"
-fi
 if ! has kubectl && [ ! -e "$prefix/bin/kubectl" ] && [ ! -L "$prefix/bin/kubectl" ]; then
     ln -s ../lib/trireme/bin/kubectl "$prefix/bin/kubectl"
 fi
-has runc || "$own/bin/runc" --version > /dev/null || echo "Nodes also need libseccomp (Debian: libseccomp2)"
+"$own/containerd/runc" --version > /dev/null || echo "Nodes also need libseccomp (Debian: libseccomp2)"
 [ -e /etc/protocols ] || echo "Nodes also need /etc/protocols (Debian: netbase)"
 echo "\`trireme up\` starts a cluster on this machine, \`trireme init\` one for several machines"

@@ -35,14 +35,10 @@ cp -a "%{stage}/usr" "%{buildroot}"
 /usr/share/zsh/site-functions/*
 
 %post
-if [ "$1" = 1 ] && ! (PATH=$PATH:/usr/local/bin:/usr/local/sbin && command -v containerd > /dev/null); then
-    ln -sfn containerd /usr/lib/trireme/preferred
-fi
 @postinst@
 
 %preun
 [ "$1" = 0 ] || exit 0
-rm -f /usr/lib/trireme/preferred
 set -- remove
 @prerm@
 

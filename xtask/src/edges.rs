@@ -371,6 +371,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server",
         &[
+            "nodeagent-containerd",
             "netlink",
             "http-client",
             "disk",

@@ -7,7 +7,7 @@
 
 mod archive;
 mod binary;
-mod bundle;
+pub mod bundle;
 mod contents;
 mod debian;
 pub mod image;
@@ -29,8 +29,8 @@ use std::process::Command;
 // A test in `nodeagent/server/host/src/programs.rs` reads these two lists from this file.
 /// The packages that nodes and clusters without root need.
 /// Machines that only run a store member don't need them.
-const RECOMMENDS: &str = "containerd, runc, containernetworking-plugins, iptables, kubectl | kubernetes-client, uidmap, slirp4netns";
-const DEPENDS: &str = "iproute2, mount, nftables, procps, util-linux";
+const RECOMMENDS: &str = "iptables, uidmap, slirp4netns";
+const DEPENDS: &str = "iproute2, libseccomp2 (>= 2.5.1), mount, netbase, nftables, procps, util-linux";
 const PACKAGING: &str = "deploy/packaging";
 
 /// The input of a package.

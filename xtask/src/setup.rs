@@ -21,9 +21,8 @@ const FOR_BUILDS: &[Package] = &[
     ("make", "builds jemalloc"),
 ];
 const FOR_CLUSTERS: &[Package] = &[
-    ("containerd", "runs containers"),
-    ("runc", "runs containers"),
-    ("containernetworking-plugins", "connects pods"),
+    ("libseccomp2", "runc needs it"),
+    ("netbase", "nft looks up protocols in it"),
     ("nftables", "routes Services"),
     ("iptables", "hostPort, through the CNI plugin portmap"),
     ("iproute2", "network namespaces"),
@@ -32,6 +31,9 @@ const FOR_CLUSTERS: &[Package] = &[
     ("curl", "the README reaches a Service with it"),
 ];
 const FOR_TESTS: &[Package] = &[
+    ("containerd", "tests run on a machine's own runtime too"),
+    ("runc", "a part of that runtime"),
+    ("containernetworking-plugins", "a part of that runtime"),
     ("busybox-static", "test images"),
     ("openssl", "tests make certificates as users do"),
     ("docker-registry", "tests pull from a real registry"),
@@ -97,6 +99,11 @@ const PROVIDED_BY: &[(&str, &str)] = &[
         "/usr/lib*/libclang.so /usr/lib/llvm*/lib/libclang.so",
     ),
     ("make", "make"),
+    (
+        "libseccomp2",
+        "/usr/lib*/libseccomp.so.2 /usr/lib/*/libseccomp.so.2",
+    ),
+    ("netbase", "/etc/protocols"),
     ("containerd", "containerd"),
     ("runc", "runc"),
     (

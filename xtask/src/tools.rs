@@ -42,18 +42,6 @@ pub const KUBECTL: Tool = Tool::new(
     from_debian k/kubernetes/kubectl_1.32.3+ds-2_$machine.deb 20250901T000000Z $sum
     bin/kubectl version --client",
 );
-/// With a runc that can give pods user namespaces.
-pub const CONTAINERD_2: Tool = Tool::new(
-    "containerd",
-    "from_debian c/containerd/containerd_2.1.9+ds1-5_amd64.deb 20261030T120000Z \
-        2dda86ce7033fd612fc50e136679d8174ccad680eb29cd4611e0d2a1b84cf591
-    download_debian debian pool/main/r/runc/runc_1.3.6+ds1-1_amd64.deb 20270104T050045Z \
-        8e95d7bdfd22242ae4d48d58e3c277ba2b69dffc4ed8e573b837e6e93925d911
-    dpkg-deb --fsys-tarfile package.deb | tar --extract --directory bin --strip-components=3 ./usr/sbin/runc
-    bind_to_old_strtol bin/runc
-    bin/containerd --version
-    bin/runc --version",
-);
 /// Debian 11's kernel, as `package.deb`.
 pub const OLDEST_KERNEL: Tool = Tool::new(
     "oldest-kernel",
@@ -123,7 +111,7 @@ pub const KUBEADM: Tool = Tool::new(
     "from_conda kubernetes=1.34.3 etcd=3.4.16 coredns=1.8.4",
 );
 
-/// Returns the programs that the archive and the rpm bring. They are in the directory `files`.
+/// Returns the programs that every installation brings. They are in the directory `files`.
 pub fn bundle(platform: Platform) -> anyhow::Result<Tool> {
     Ok(Tool {
         name: "bundle",

@@ -17,7 +17,16 @@ pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
     // Find out now, and not after the build.
     let privilege = Privilege::find()?;
     let platform = Platform::native()?;
-    shell::step("1/4 packages", setup::clusters)?;
+    shell::step("1/4 packages", || {
+        setup::clusters()?;
+        if shell::find("dpkg-deb").is_none() {
+            eprintln!(
+                "warning: the bundled runtime is fetched with Debian's tools, so nodes use this machine's containerd"
+            );
+            return Ok(());
+        }
+        package::bundle::install(privilege)
+    })?;
     shell::step("2/4 RocksDB", || rocksdb::ensure(root))?;
     let built = shell::step("3/4 Trireme", || package::build(root, true, platform))?;
     shell::step("4/4 install", || {

@@ -13,6 +13,7 @@ mod interference;
 mod network;
 mod ports;
 mod programs;
+mod runtime;
 mod servers;
 mod subject;
 mod system;
@@ -221,7 +222,11 @@ async fn examine(subject: &Subject) -> Vec<Finding> {
         trials::node(network.cni, network.pod_cidr.v6.is_some(), data)
     });
     let findings = [
-        programs::examine(subject).await,
+        programs::examine(subject),
+        match &subject.node {
+            Some(node) => vec![runtime::examine(node).await],
+            None => Vec::new(),
+        },
         trials::examine(node.as_ref()),
         system::examine(subject),
         interference::examine(subject),
@@ -295,7 +300,7 @@ pub fn require_for_local_clusters(checks_kubectl: bool) -> anyhow::Result<()> {
 /// Fails if the nodes can't work. Warnings go to standard error.
 pub fn require_for_local_nodes(cni: Cni, is_dual_stack: bool, data: &Path) -> anyhow::Result<()> {
     let mut findings = trials::examine(Some(&trials::node(cni, is_dual_stack, Some(data))));
-    findings.push(programs::own_runtime());
+    findings.push(runtime::own());
     for warning in findings.extract_if(.., |finding| finding.verdict == Verdict::Warning) {
         eprintln!("{warning}");
     }

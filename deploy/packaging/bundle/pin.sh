@@ -45,12 +45,13 @@ END
         }' >> "$work/pins"
 }
 
-# Debian 13 has these for glibc 2.34. Its other packages need 2.38.
-pin trixie containerd containernetworking-plugins kubectl
+# Debian 13 has it for glibc 2.34. Its other packages need 2.38.
+pin trixie kubectl
 pin bookworm base-files iproute2 iptables libbpf1 libbsd0 libcap2 libedit2 libelf1 libgmp10 libjansson4 libmd0 libmnl0 \
     libnftables1 libnftnl11 libtinfo6 libxtables12 nftables procps zlib1g
-# The runc of the stable releases lacks security fixes. `unpack.sh` adapts this one to glibc 2.34.
-pin forky runc
+# The stable releases lack security fixes. `unpack.sh` adapts runc to glibc 2.34. The runc of `experimental` is newer,
+# but needs a libseccomp that Debian 12 lacks.
+pin forky containerd containernetworking-plugins runc
 {
     date -u +'snapshot %Y%m%dT%H%M%SZ'
     LC_ALL=C sort -u -k1,1 -k4 "$work/pins"

@@ -41,11 +41,11 @@ LC_ALL=C sort -u sources >> $notices/README.txt
 LC_ALL=C sort -u linked >> $notices/README.txt
 cp -RL root/usr/share/common-licenses $notices
 
-# containerd and its shim must have the same version, so they are chosen together.
-cp root/usr/bin/containerd root/usr/bin/containerd-shim-runc-v2 $own/containerd
+# These come before the machine's programs, and those in `bin` after them.
 # runc executes itself, and so can't start through the loader. It uses the machine's libseccomp.
-cp root/usr/sbin/runc root/usr/bin/kubectl root/sbin/sysctl $own/bin
-bind_to_old_strtol $own/bin/runc
+cp root/usr/bin/containerd root/usr/bin/containerd-shim-runc-v2 root/usr/bin/ctr root/usr/sbin/runc $own/containerd
+bind_to_old_strtol $own/containerd/runc
+cp root/usr/bin/kubectl root/sbin/sysctl $own/bin
 for plugin in bandwidth bridge host-local loopback portmap ptp; do
     cp root/usr/lib/cni/$plugin $own/bin
 done

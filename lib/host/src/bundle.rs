@@ -1,14 +1,14 @@
-//! The programs that the release archive and the rpm bring, in `lib/trireme` beside the binary's `bin`.
+//! The programs that every installation brings, in `lib/trireme` beside the binary's `bin`.
 //!
-//! They are added to `PATH`, so that containerd and the CNI plugins find them too. They come after the
-//! machine's own programs. Only the link `preferred` comes first: an installation on a machine without
-//! containerd makes it, so that installing Docker later doesn't change the node's runtime.
+//! They are added to `PATH`, so that containerd and the CNI plugins find them too. containerd and runc come before
+//! the machine's own programs, which often lack security fixes. The network tools come after the machine's, which
+//! fit its firewall.
 
 use std::ffi::OsStr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Where the archive and the rpm put the binary by default.
+/// Where installations put the binary by default.
 const INSTALLED: [&str; 2] = ["/usr/local/bin/trireme", "/usr/bin/trireme"];
 /// The `PATH` of sudo, cron or an ordinary user lacks some of these.
 const OF_THE_MACHINE: [&str; 6] = [
@@ -50,20 +50,20 @@ fn beside(program: &Path) -> Option<PathBuf> {
     (trusted.contains(&owner(&lib)?) && trusted.contains(&owner(&bundle)?)).then_some(bundle)
 }
 
-/// Returns the directories of the new `PATH`, or `None` if `path` has the bundle already.
+/// Returns the directories of the new `PATH`, or `None` if `path` has the bundle in its place already.
 fn search_path(bundle: &Path, path: Option<&OsStr>) -> Option<Vec<PathBuf>> {
     let given = Vec::from_iter(path.into_iter().flat_map(std::env::split_paths));
-    if given.contains(&bundle.join("bin")) {
+    let (runtime, others) = (bundle.join("containerd"), bundle.join("bin"));
+    if given.first() == Some(&runtime) && given.contains(&others) {
         return None;
     }
-    let mut directories = vec![bundle.join("preferred")];
-    directories.extend(given);
-    for directory in OF_THE_MACHINE.map(PathBuf::from) {
-        if !directories.contains(&directory) {
+    let mut directories = vec![runtime];
+    for directory in given.into_iter().chain(OF_THE_MACHINE.map(PathBuf::from)) {
+        if !directory.starts_with(bundle) && !directories.contains(&directory) {
             directories.push(directory);
         }
     }
-    directories.extend([bundle.join("containerd"), bundle.join("bin")]);
+    directories.push(others);
     Some(directories)
 }
 
@@ -73,14 +73,14 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn the_machines_programs_come_before_all_but_the_preferred_ones() {
+    fn only_the_runtime_comes_before_the_machines_programs() {
         let bundle = Path::new("/own");
-        let directories = search_path(bundle, Some("/home/a:/usr/bin".as_ref())).unwrap();
+        let directories =
+            search_path(bundle, Some("/home/a:/usr/bin:/own/containerd:/own/bin".as_ref())).unwrap();
         let path = std::env::join_paths(directories).unwrap();
         assert_eq!(
             path,
-            "/own/preferred:/home/a:/usr/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/bin:\
-             /own/containerd:/own/bin"
+            "/own/containerd:/home/a:/usr/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/bin:/own/bin"
         );
         assert_eq!(search_path(bundle, Some(path.as_os_str())), None);
         assert!(!search_path(bundle, None).unwrap().contains(&"".into()));

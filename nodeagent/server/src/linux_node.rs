@@ -102,6 +102,9 @@ async fn live(
             .context("failed to stop the private containerd")?;
         return on_external_runtime(config, env, settings, report, cancel).await;
     }
+    containerd::keep_later_program(&mut config)
+        .await
+        .context("failed to examine the running containerd")?;
     let snapshotter = containerd::snapshotter::choose(&config.runtime_dir());
     config.containerd.snapshotter = snapshotter.context("failed to choose containerd's snapshotter")?;
     let se_linux = containerd::se_linux::choose(&config);

@@ -1,10 +1,13 @@
-//! The programs of other projects that the archive and the rpm bring. `deploy/packaging/bundle` pins them.
+//! The programs of other projects that every installation brings. `deploy/packaging/bundle` pins them.
 
 use super::linkage;
 use crate::platform::Platform;
+use crate::privilege::Privilege;
 use crate::{shell, tools};
 use std::path::Path;
 use std::process::Command;
+
+pub const INSTALLED: &str = "/usr/local/lib/trireme";
 
 /// Writes the programs and their notices under `prefix`.
 pub fn stage(platform: Platform, prefix: &Path) -> anyhow::Result<()> {
@@ -13,10 +16,26 @@ pub fn stage(platform: Platform, prefix: &Path) -> anyhow::Result<()> {
     shell::run(Command::new("cp").arg("-RP").arg(files.join(".")).arg(prefix))
 }
 
-/// Writes runc to `sbin` under `prefix`, with the notices.
-pub fn stage_runc(platform: Platform, prefix: &Path) -> anyhow::Result<()> {
-    let files = tools::bundle(platform)?.directory()?.join("files");
-    std::fs::create_dir_all(prefix.join("sbin"))?;
-    std::fs::copy(files.join("lib/trireme/bin/runc"), prefix.join("sbin/runc"))?;
-    shell::run(Command::new("cp").arg("-RP").arg(files.join("share")).arg(prefix))
+/// Installs the programs beside `/usr/local/bin/trireme`, unless they are there already.
+pub fn install(privilege: Privilege) -> anyhow::Result<()> {
+    let tool = tools::bundle(Platform::native()?)?.directory()?;
+    let (own, stamp) = (Path::new(INSTALLED), Path::new(INSTALLED).join("pins.txt"));
+    if std::fs::read(&stamp).ok() == Some(std::fs::read(tool.join("pins.txt"))?) {
+        return Ok(());
+    }
+    // Running programs keep the files that they have. The stamp comes last, so an interrupted copy is repeated.
+    let mut copy = privilege.command("cp");
+    shell::run(
+        copy.args(["-RPT", "--remove-destination"])
+            .arg(tool.join("files/lib/trireme"))
+            .arg(own),
+    )?;
+    shell::run(privilege.command("chmod").args(["-R", "go=rX"]).arg(own))?;
+    shell::run(
+        privilege
+            .command("install")
+            .arg("--mode=644")
+            .arg(tool.join("pins.txt"))
+            .arg(stamp),
+    )
 }

@@ -5,7 +5,7 @@
 
 use super::contents::{self, readable_by_all, write};
 use super::linkage::GLIBC;
-use super::{DEPENDS, PACKAGING, RECOMMENDS, Release};
+use super::{DEPENDS, PACKAGING, RECOMMENDS, Release, bundle};
 use crate::shell;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,6 +23,7 @@ pub const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 pub fn make(release: &Release, root: &Path, bill: &str) -> anyhow::Result<String> {
     let stage = release.directory.join("debian");
     contents::stage(release, root, bill, &stage.join("usr"), "/usr")?;
+    bundle::stage(release.platform, &stage.join("usr"))?;
     let size = kibibytes(&stage)?;
     let maintainer = maintainer(|variable| std::env::var(variable).ok());
     let control = format!(

@@ -1,6 +1,6 @@
 //! `cargo xtask image`: the container image that `trireme up --driver docker|podman` runs.
 //!
-//! It has two layers: Debian with the programs that a local cluster needs, and the binary. The archive is an
+//! It has two layers: Debian with the network tools, and the binary with the bundled programs. The archive is an
 //! OCI layout that also has the manifest of `docker save`, so every version of both engines loads it.
 
 use crate::platform::Platform;
@@ -16,8 +16,7 @@ use std::process::Command;
 const SYSTEM: [&str; 6] = [
     "--variant=essential",
     "--format=tar",
-    "--include=ca-certificates,containerd,containernetworking-plugins,curl,e2fsprogs,iproute2,iptables,\
-     kubernetes-client,libstdc++6,mount,nftables,procps,runc",
+    "--include=ca-certificates,curl,e2fsprogs,iproute2,iptables,libseccomp2,libstdc++6,mount,netbase,nftables,procps",
     "--dpkgopt=path-exclude=/usr/share/man/*",
     "--dpkgopt=path-exclude=/usr/share/locale/*",
     "bookworm",
@@ -70,8 +69,8 @@ pub fn make(root: &Path, binary: &Path, platform: Platform, directory: &Path) ->
     let system = layout.add("layer.v1.tar")?;
     super::strip(binary, &files.join("usr/bin/trireme"), platform)?;
     notices::write(root, platform, &files.join("usr/share/doc/trireme"))?;
-    // Debian 12's runc lacks security fixes.
-    super::bundle::stage_runc(platform, &files.join("usr"))?;
+    super::bundle::stage(platform, &files.join("usr"))?;
+    std::os::unix::fs::symlink("../lib/trireme/bin/kubectl", files.join("usr/bin/kubectl"))?;
     tar(&files, &["usr"], &time, &layout.next())?;
     let layers = [system, layout.add("layer.v1.tar")?];
     let config = json!({

@@ -63,7 +63,7 @@ mod tests {
             for program in [
                 "t/bin/trireme",
                 "t/lib/trireme/bin/kubectl",
-                "t/lib/trireme/bin/runc",
+                "t/lib/trireme/containerd/runc",
             ] {
                 write(&path.join(program), b"#!/bin/sh\necho trireme 1\n").expect("written");
                 run("chmod", &["+x", program]);
@@ -127,19 +127,6 @@ mod tests {
         assert!(output.status.success(), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stdout).contains("trireme 1"));
         assert!(installer.prefix().join("bin/trireme").exists());
-    }
-
-    #[test]
-    fn the_first_installation_chooses_the_runtime_for_good() {
-        let none: &[&str] = &[];
-        for (first, later) in [(none, &["containerd"][..]), (&["containerd"][..], none)] {
-            let installer = Installer::new(std::env::consts::ARCH);
-            for programs in [first, later] {
-                installer.install_beside(programs);
-                let link = installer.prefix().join("lib/trireme/preferred");
-                assert_eq!(link.is_symlink(), first.is_empty(), "{first:?}");
-            }
-        }
     }
 
     #[test]

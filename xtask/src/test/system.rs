@@ -1,10 +1,11 @@
 //! Runs the tests that need root or foreign programs. They are built as the user, and run in `sandbox.sh`.
 
+use crate::package::bundle;
 use crate::privilege::Privilege;
 use crate::tiers::Suite;
 use crate::{setup, shell, tools};
 use anyhow::{Context as _, bail, ensure};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -36,17 +37,23 @@ impl Sandbox {
         let privilege = Privilege::find()?;
         require_disk_space()?;
         setup::system_tests()?;
+        // Tests of other users can't reach the cache.
+        bundle::install(privilege)?;
+        // This is the order in which the `trireme` binary puts them. The agent's own tests run without it.
+        let bundled = Path::new(bundle::INSTALLED);
+        let tools = tools::search_path(&[tools::KUBECTL, tools::NODE, tools::NEXTEST])?;
+        let path = [
+            bundled.join("containerd").into(),
+            tools,
+            bundled.join("bin").into(),
+        ];
         let variables = std::env::vars_os()
             .filter(|(name, _)| is_inherited(&name.to_string_lossy()))
             .collect();
         let sandbox = Self { privilege, variables }
-            .with("TRIREME_CONTAINERD_2", tools::CONTAINERD_2.directory()?)
             .with("TRIREME_PYTHON_CLIENT", tools::PYTHON_CLIENT.directory()?)
             .with("TRIREME_JAVASCRIPT_CLIENT", tools::JAVASCRIPT_CLIENT.directory()?)
-            .with(
-                "PATH",
-                tools::search_path(&[tools::KUBECTL, tools::NODE, tools::NEXTEST])?,
-            );
+            .with("PATH", path.join(OsStr::new(":")));
         shell::quiet_output(sandbox.command(root)?.arg("true"))
             .context("failed to create the namespaces of the tests")?;
         Ok(sandbox)

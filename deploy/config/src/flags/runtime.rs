@@ -167,11 +167,11 @@ impl AgentRuntime {
         config.needs()
     }
 
-    /// Checks that the external container runtime responds, if one is configured.
-    pub async fn reach(&self) -> anyhow::Result<()> {
+    /// Checks that the external container runtime responds, if one is configured. Returns its name and version.
+    pub async fn reach(&self) -> anyhow::Result<Option<String>> {
         match self.external() {
-            Some(runtime) => nodeagent_server::reach_runtime(&runtime).await,
-            None => Ok(()),
+            Some(runtime) => nodeagent_server::reach_runtime(&runtime).await.map(Some),
+            None => Ok(None),
         }
     }
 

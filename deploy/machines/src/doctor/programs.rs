@@ -7,7 +7,6 @@ use nodeagent_server::programs::{Need, Program, missing};
 use std::path::Path;
 use trireme_config::flags::Cni;
 use trireme_host::command;
-use trireme_host::output::explain;
 
 pub use nodeagent_server::programs::{Version, find};
 
@@ -15,13 +14,12 @@ const PROGRAMS: Check = Check("programs");
 
 /// openSUSE has the second.
 const PROTOCOLS: [&str; 2] = ["/etc/protocols", "/usr/etc/protocols"];
-const CONTAINERD: Version = Version(1, 6, 0);
 /// The oldest kubectl version that the tests use.
 const KUBECTL: Version = Version(1, 32, 0);
 const GET_KUBECTL: &str =
     "install kubectl 1.36 as https://kubernetes.io/docs/tasks/tools/ describes; that of Debian 12 is 1.20";
 
-pub async fn examine(subject: &Subject) -> Vec<Finding> {
+pub fn examine(subject: &Subject) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(node) = &subject.node {
         findings.push(for_node(node));
@@ -29,7 +27,6 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
             let problem = "/etc/protocols is missing, so nft can't look up the names of protocols";
             findings.push(PROGRAMS.warning(problem, distribution().installation(&["netbase"])));
         }
-        findings.push(runtime(node).await);
         if subject
             .network
             .as_ref()
@@ -66,27 +63,6 @@ pub fn for_local_clusters() -> Finding {
     ]))
 }
 
-async fn runtime(node: &Node) -> Finding {
-    let check = Check("runtime");
-    if let Err(error) = node.runtime.check() {
-        return check.error(explain(&error), "correct that flag or file");
-    }
-    match (
-        &node.runtime.container_runtime_endpoint,
-        node.runtime.reach().await,
-    ) {
-        (None, _) => own_runtime(),
-        (Some(endpoint), Ok(())) => check.ok(format!("{endpoint} responds")),
-        (Some(_), Err(error)) => {
-            check.error(explain(&error), "start the runtime, with its CRI service enabled")
-        }
-    }
-}
-
-pub fn own_runtime() -> Finding {
-    containerd(version("containerd", &["--version"]))
-}
-
 pub fn kubectl() -> Finding {
     let check = Check("kubectl");
     if find("kubectl").is_none() {
@@ -103,7 +79,7 @@ pub fn output(program: &str, args: &[&str]) -> Option<String> {
     command::run(find(program)?.to_str()?, args).ok()
 }
 
-fn version(program: &str, args: &[&str]) -> Option<Version> {
+pub fn version(program: &str, args: &[&str]) -> Option<Version> {
     Version::find(&output(program, args)?)
 }
 
@@ -123,18 +99,6 @@ fn judge(missing: &[&Program]) -> Finding {
     }
 }
 
-fn containerd(version: Option<Version>) -> Finding {
-    let check = Check("runtime");
-    match version {
-        None => check.unknown("containerd doesn't tell its version"),
-        Some(version) if version < CONTAINERD => check.error(
-            format!("containerd {version} is too old"),
-            format!("install containerd {CONTAINERD} or later"),
-        ),
-        Some(version) => check.ok(format!("containerd {version}")),
-    }
-}
-
 fn for_kubectl(version: Option<Version>) -> Finding {
     let check = Check("kubectl");
     match version {
@@ -150,7 +114,7 @@ fn for_kubectl(version: Option<Version>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict;
-    use super::{Need, Version, containerd, for_kubectl, judge};
+    use super::{Need, Version, for_kubectl, judge};
     use nodeagent_server::programs::PROGRAMS;
 
     #[test]
@@ -158,22 +122,10 @@ mod tests {
         let old = r#"Client Version: version.Info{Major:"1", Minor:"20", GitVersion:"v1.20.2", GoVersion:"go1.19.6"}"#;
         assert_eq!(Version::find(old), Some(Version(1, 20, 2)));
         let new = "Client Version: v1.32.4-dispatcher\nKustomize Version: v5.5.0";
-        let debian = "containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u3";
         for (finding, verdict) in [
             (for_kubectl(Version::find(old)), Verdict::Warning),
             (for_kubectl(Version::find(new)), Verdict::Ok),
             (for_kubectl(Version::find("no such flag.")), Verdict::Unknown),
-            (containerd(Version::find(debian)), Verdict::Ok),
-            (
-                containerd(Version::find(
-                    "containerd github.com/containerd/containerd/v2 v2.0.1",
-                )),
-                Verdict::Ok,
-            ),
-            (
-                containerd(Version::find("containerd containerd.io 1.4.13")),
-                Verdict::Error,
-            ),
         ] {
             assert_eq!(finding.verdict, verdict, "{finding}");
         }

@@ -12,10 +12,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-/// Where Debian, Fedora and upstream's archive install the CNI plugins. `PATH` is searched afterwards.
+/// Where Debian, Fedora and upstream's archive install the CNI plugins. `PATH`, which has the bundled
+/// ones, is searched first.
 const PLUGIN_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 /// Directories that are in root's `PATH`, but often not in other users'.
 const OF_ROOT: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
+/// The end of the path of the directory with the bundled containerd, its shim and runc.
+pub const BUNDLED_RUNTIME: &str = "lib/trireme/containerd";
 const PLUGINS: &str = "containernetworking-plugins";
 
 pub const PROGRAMS: &[Program] = &[
@@ -146,10 +149,9 @@ pub fn find(program: &str) -> Option<PathBuf> {
 /// Returns the directory with the standard CNI plugins.
 /// It is known by `host-local`, because iproute2 has a `bridge` too.
 pub fn plugin_directory() -> Option<PathBuf> {
-    let mut directories = PLUGIN_DIRECTORIES
-        .map(PathBuf::from)
+    let mut directories = search_path()
         .into_iter()
-        .chain(search_path());
+        .chain(PLUGIN_DIRECTORIES.map(PathBuf::from));
     let is_plugin = |file: &Path| is_executable(file) && launcher_in(file).is_none();
     directories.find(|directory| is_plugin(&directory.join("host-local")))
 }

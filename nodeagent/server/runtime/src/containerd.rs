@@ -64,6 +64,35 @@ pub async fn stop(data_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps the program of a running containerd that is of a later line than the configured one. An earlier line
+/// can't take over its shims, so the node changes at its next boot.
+pub async fn keep_later_program(config: &mut NodeAgentConfig) -> io::Result<()> {
+    let line = async |program: &Path| {
+        let version = Version::find(&print_version(program).await.ok()?)?;
+        Some((version.0, version.1))
+    };
+    for process in daemon(&config.data_dir).find()? {
+        let Ok(link) = fs::read_link(format!("/proc/{}/exe", process.pid())) else {
+            continue;
+        };
+        // An update of its package may have replaced the file.
+        let running = PathBuf::from(link.to_string_lossy().trim_end_matches(" (deleted)"));
+        let configured = &config.containerd.program;
+        let is_configured =
+            programs::find(&configured.to_string_lossy()).is_some_and(|found| found == running);
+        if !is_configured && line(&running).await > line(configured).await {
+            tracing::info!(program = %running.display(), "keeping a later containerd until the next boot");
+            config.containerd.program = running;
+        }
+    }
+    Ok(())
+}
+
+async fn print_version(program: &Path) -> io::Result<String> {
+    let mut command = tokio::process::Command::new(program);
+    Ok(tools::run_command(command.arg("--version"), "").await?.output)
+}
+
 /// Makes the next agent restart the private containerd instead of adopting it.
 pub async fn distrust(config: &NodeAgentConfig, host: &dyn NodeHost) {
     if config.external_runtime.is_none()
@@ -230,15 +259,14 @@ impl Containerd {
     /// since the last start. Returns the revision of a containerd that starts now.
     async fn configure(&self, registries: &Registries) -> io::Result<Revision> {
         let own = &self.config.containerd;
-        let printed =
-            tools::run_command(tokio::process::Command::new(&own.program).arg("--version"), "").await?;
-        let version = Version::find(&printed.output).unwrap_or(configuration::OLDEST);
+        let printed = print_version(&own.program).await?;
+        let version = Version::find(&printed).unwrap_or(configuration::OLDEST);
         let imports = configuration::imports(own, version)?;
         let text = configuration::text(&self.config, version, &imports, self.may_lower_scores);
         configuration::write(&self.config_file, &text)?;
 
         let program = programs::find(&own.program.to_string_lossy()).unwrap_or_else(|| own.program.clone());
-        let mut revision = surroundings()?.with(printed.output).with_file(program).with(text);
+        let mut revision = surroundings()?.with(printed).with_file(program).with(text);
         for (name, value) in registries.proxy_variables() {
             revision = revision.with(name).with(value);
         }

@@ -14,8 +14,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use tokio::process::Command;
 
-/// The end of the path of the directory with the bundled containerd and its shim.
-const BUNDLED_RUNTIME: &str = "lib/trireme/containerd";
 const BUNDLED_HELPERS: &str = "lib/trireme/bin";
 /// The ends of the paths of directories whose programs Debian's policy labels as libraries, which a runtime
 /// may not run.
@@ -90,7 +88,7 @@ fn program_directories(config: &NodeAgentConfig, with_bundle: bool) -> Vec<Equiv
 fn directories_of(programs: impl IntoIterator<Item = PathBuf>, with_bundle: bool) -> Vec<Equivalence> {
     let of_program = |program: PathBuf| {
         let directory = program.canonicalize().ok()?.parent()?.to_owned();
-        if directory.ends_with(BUNDLED_RUNTIME) {
+        if directory.ends_with(programs::BUNDLED_RUNTIME) {
             return with_bundle.then(|| (directory, "/usr/bin".into()));
         }
         // As in `/usr/bin`, the scripts `nft` and `ip` would get domains in which they can't start their programs.
@@ -158,7 +156,8 @@ fn without(text: &str, all: &[Equivalence]) -> String {
 /// Whether the line is for bundled programs, which the node may have used before the machine got its own.
 fn is_of_bundle(line: &str) -> bool {
     let path = line.split_whitespace().next().map(Path::new);
-    let is_bundled = |path: &Path| path.ends_with(BUNDLED_RUNTIME) || path.ends_with(BUNDLED_HELPERS);
+    let is_bundled =
+        |path: &Path| path.ends_with(programs::BUNDLED_RUNTIME) || path.ends_with(BUNDLED_HELPERS);
     path.is_some_and(|path| path.is_absolute() && is_bundled(path))
 }
 
@@ -210,14 +209,13 @@ mod tests {
             fs::create_dir_all(root.join(directory)).unwrap();
             disk::write(&root.join(directory).join("program"), b"", 0o755).unwrap();
         }
-        symlink("containerd", root.join("lib/trireme/preferred")).unwrap();
+        symlink("lib/trireme/containerd", root.join("link")).unwrap();
         let labelled = |directory: &str, with_bundle: bool| {
             directories_of([root.join(directory).join("program")], with_bundle).pop()
         };
         let runtime = (root.join("lib/trireme/containerd"), "/usr/bin".into());
-        assert_eq!(labelled("lib/trireme/preferred", true), Some(runtime));
-        assert_eq!(labelled("lib/trireme/preferred", false), None);
-        // The machine's own containerd is confined, and may have to run the bundled runc.
+        assert_eq!(labelled("link", true), Some(runtime));
+        assert_eq!(labelled("link", false), None);
         let helpers = (root.join("lib/trireme/bin"), "/usr/libexec/cni".into());
         assert_eq!(labelled("lib/trireme/bin", false), Some(helpers));
         assert_eq!(labelled("opt/bin", true), None);

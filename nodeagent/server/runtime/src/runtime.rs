@@ -99,6 +99,8 @@ pub struct ImageInfo {
     pub user: String,
     /// The group in `USER`. A list of images doesn't have it.
     pub group: String,
+    /// The runtime needs it, as it needs the image of its sandboxes.
+    pub is_pinned: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -148,7 +148,9 @@ impl Housekeeper {
                 size_bytes: i64::try_from(image.size_bytes).unwrap_or(i64::MAX),
                 // Only images from a registry have repository digests; those from an archive don't. One that
                 // has lost its last name to a newer build isn't needed again.
-                is_replaceable: (!image.digests.is_empty() || image.tags.is_empty()) && is_ours(&image.id),
+                is_replaceable: (!image.digests.is_empty() || image.tags.is_empty())
+                    && !image.is_pinned
+                    && is_ours(&image.id),
                 id: image.id,
             })
             .collect();

@@ -36,19 +36,25 @@ fn ran_in_a_namespace() -> bool {
     true
 }
 
-/// Like [`ran_in_a_namespace`], on the machine's containerd and then on containerd 2 with runc 1.3.
+/// Like [`ran_in_a_namespace`], on the bundled runtime and then on the machine's.
 fn ran_on_both_versions() -> bool {
     let is_outside = ran_in_a_namespace();
     if is_outside {
-        eprintln!("on containerd 2:");
-        let directory = std::env::var("TRIREME_CONTAINERD_2").expect("set by `cargo xtask test --system`");
-        let path = std::env::var("PATH").expect("a PATH");
+        eprintln!("on the machine's runtime:");
         run_in_a_namespace(
             std::thread::current().name().expect("the test's name"),
-            Some(format!("{directory}/bin:{path}")),
+            Some(path_without_bundle()),
         );
     }
     is_outside
+}
+
+fn path_without_bundle() -> String {
+    let path = std::env::var("PATH").expect("a PATH");
+    let of_machine = path
+        .split(':')
+        .filter(|directory| !directory.contains("lib/trireme/"));
+    Vec::from_iter(of_machine).join(":")
 }
 
 #[test]

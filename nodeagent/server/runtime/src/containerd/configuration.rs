@@ -52,11 +52,18 @@ pub(super) fn text(
 imports = [{imports}]
 root = {root}
 state = {state}
+# The restart monitor has two names. It would obey labels, which images can set in older versions.
 disabled_plugins = [
+  "io.containerd.internal.v1.restart",
+  "io.containerd.monitor.container.v1.restart",
+  "io.containerd.differ.v1.erofs",
   "io.containerd.snapshotter.v1.aufs",
+  "io.containerd.snapshotter.v1.blockfile",
   "io.containerd.snapshotter.v1.btrfs",
   "io.containerd.snapshotter.v1.devmapper",
+  "io.containerd.snapshotter.v1.erofs",
   "io.containerd.snapshotter.v1.zfs",
+  "io.containerd.tracing.processor.v1.otlp",
   "io.containerd.internal.v1.tracing",
 ]
 
@@ -137,6 +144,8 @@ fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool
         r#"
 [plugins."{CRI_IMAGES}"]
   snapshotter = "{snapshotter}"
+  # The transfer service, which is the default, doesn't sync what it unpacks.
+  use_local_image_pull = true
   image_pull_with_sync_fs = true
   pinned_images.sandbox = {pause}
 

@@ -364,6 +364,7 @@ pub(super) fn image_info(image: cri::Image) -> ImageInfo {
         uid: image.uid.map(|u| u.value),
         user: image.username,
         group: String::new(),
+        is_pinned: image.pinned,
     }
 }
 

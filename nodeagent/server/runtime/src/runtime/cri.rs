@@ -28,9 +28,8 @@ use tokio::sync::Mutex;
 pub const CONTAINERD: &str = "containerd";
 /// The output of `ExecSync` and image lists can be large. Upstream also allows 16 MiB.
 const MAX_MESSAGE: usize = 16 << 20;
-/// The default timeout of a request. Pulls and container stops have their own.
+/// The default timeout of a request. Container stops have their own.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The label that identifies this node's sandboxes and containers in a runtime that is shared
 /// with other users.
 const NODE_LABEL: &str = "trireme.io/node";
@@ -573,9 +572,9 @@ impl Runtime for CriRuntime {
             }),
             sandbox_config: Some(sandbox),
         };
-        let request = request(message, PULL_TIMEOUT);
+        // A large image may take hours on a narrow link. The runtime ends a pull that makes no progress.
         let mut images = self.images.clone();
-        let pull = images.pull_image(request);
+        let pull = images.pull_image(message);
         let response = match &self.shared_pulls {
             Some(shared) => shared.run(name, pull).await,
             None => pull.await,

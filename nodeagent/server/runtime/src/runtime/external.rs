@@ -41,11 +41,12 @@ pub(crate) struct RuntimeSettings {
     pub handlers: BTreeSet<String>,
 }
 
-/// Checks that a CRI runtime responds at the socket.
-pub fn reach_runtime(external: &ExternalRuntime) -> BoxFuture<'_, anyhow::Result<()>> {
+/// Checks that a CRI runtime responds at the socket. Returns its name and version.
+pub fn reach_runtime(external: &ExternalRuntime) -> BoxFuture<'_, anyhow::Result<String>> {
     Box::pin(async move {
         let health = CriRuntime::new(&external.socket).health().await;
-        health.map(drop).with_context(|| {
+        let described = health.map(|health| format!("{} {}", health.name, health.version));
+        described.with_context(|| {
             format!(
                 "no CRI runtime responds at {}; start it, and for containerd check that `cri` isn't in `disabled_plugins`",
                 external.socket.display()

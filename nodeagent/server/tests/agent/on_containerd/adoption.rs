@@ -1,6 +1,7 @@
 //! containerd outlives the agent.
 
-use super::{World, eventually, is_ready, ran_on_both_versions};
+use super::{World, eventually, is_ready, path_without_bundle, ran_in_a_namespace, ran_on_both_versions};
+use crate::node::streams;
 use serde_json::json;
 use std::fs;
 
@@ -57,4 +58,75 @@ async fn containerd_serves_pods_without_an_agent_and_restarts_only_for_a_valid_c
         .await
         .expect("stopped");
     assert!(!runs(&pid()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pods_outlive_the_change_from_the_machines_containerd_to_the_bundled_one() {
+    if ran_in_a_namespace() {
+        return;
+    }
+    let mut world = World::new().await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let of_machine = directory.path().join("containerd");
+    let script = format!(
+        "#!/bin/sh\nexport PATH={}\nexec containerd \"$@\"\n",
+        path_without_bundle()
+    );
+    disk::write(&of_machine, script.as_bytes(), 0o755).expect("a file");
+    let bundled = std::mem::replace(&mut world.config.containerd.program, of_machine.clone());
+    let pid_file = world.config.run_dir.join("containerd.pid");
+    let is_bundled = || {
+        let pid = fs::read_to_string(&pid_file).unwrap_or_default();
+        fs::read_link(format!("/proc/{pid}/exe"))
+            .is_ok_and(|program| program.ends_with("trireme/containerd/containerd"))
+    };
+    world.images();
+    let mut agent = world.start();
+    world.node_is_ready().await;
+    let script = "rm -f /w/stop; echo started; until [ -e /w/stop ]; do sleep 0.1; done";
+    world.pod(json!({"terminationGracePeriodSeconds": 1, "volumes": [{"name": "w", "emptyDir": {}}],
+        "containers": [{"name": "c", "image": "localhost/test/busybox:1", "command": ["/bin/sh", "-c", script],
+            "volumeMounts": [{"name": "w", "mountPath": "/w"}]}]}));
+    let before = world.status("a ready pod", is_ready).await;
+    assert!(!is_bundled());
+
+    // The second change would be a step back, which the running containers wouldn't survive.
+    for (restarts, program) in [(1, bundled), (2, of_machine)] {
+        world.cancel.cancel();
+        agent.await.expect("a task").expect("a clean end");
+        world.config.containerd.program = program;
+        agent = world.start();
+        serves_the_pod().await;
+        assert!(is_bundled());
+        let stop = "/exec/default/p/c?command=touch&command=/w/stop&output=1";
+        streams::exec("127.0.0.1:10250", stop, b"").await;
+        let after = world
+            .status("a container that runs again", |status| {
+                is_ready(status) && status["containerStatuses"][0]["restartCount"] == restarts
+            })
+            .await;
+        let ended = &after["containerStatuses"][0]["lastState"]["terminated"];
+        assert_eq!(
+            (&after["podIP"], &ended["exitCode"]),
+            (&before["podIP"], &json!(0))
+        );
+    }
+    world.delete_pod(1).await;
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+}
+
+async fn serves_the_pod() {
+    let node = "127.0.0.1:10250";
+    eventually("the agent's port", || std::net::TcpStream::connect(node).is_ok()).await;
+    let serving = async {
+        while !streams::get(node, "/containerLogs/default/p/c")
+            .await
+            .contains("started")
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    let timeout = tokio::time::timeout(std::time::Duration::from_secs(60), serving);
+    timeout.await.expect("the container's log");
 }
