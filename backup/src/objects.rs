@@ -5,6 +5,7 @@ use bytes::Bytes;
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use kuberules::folder_volumes::PROVISIONER;
+use kuberules::hold;
 use kuberules::status::{NODE_OF_ORIGINAL, SILENT_SINCE_RESTORE};
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -31,9 +32,8 @@ pub fn edits(relation: Relation, has_new_trust: bool) -> Vec<(&'static str, Edit
     if relation == Relation::Copy {
         edits.extend::<[(&str, Edit); _]>([
             (NODES, without_addresses),
-            ("/registry/pods/", |pod, _| {
-                without(pod, "/status", &["podIP", "podIPs", "hostIP", "hostIPs"])
-            }),
+            ("/registry/namespaces/", held),
+            ("/registry/pods/", unscheduled),
             ("/registry/services/", |service, _| {
                 without(service, "/status/loadBalancer", &["ingress"])
             }),
@@ -68,6 +68,28 @@ fn without(mut object: Value, parent: &str, fields: &[&str]) -> Value {
         parent.retain(|field, _| !fields.contains(&field.as_str()));
     }
     object
+}
+
+fn held(mut namespace: Value, _: Timestamp) -> Value {
+    namespace["metadata"]["labels"][hold::LABEL] = "true".into();
+    namespace
+}
+
+/// Takes a pod off its node, because a node of the copy may have the same name and would run it at once.
+/// It is scheduled again when its namespace is released.
+fn unscheduled(pod: Value, _: Timestamp) -> Value {
+    let has_ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let is_mirror = pod["metadata"]["annotations"]["kubernetes.io/config.mirror"].is_string();
+    if has_ended || is_mirror || !pod["spec"]["nodeName"].is_string() {
+        return without(pod, "/status", &["podIP", "podIPs", "hostIP", "hostIPs"]);
+    }
+    let mut pod = without(pod, "/spec", &["nodeName"]);
+    let class = pod["status"].get("qosClass").cloned();
+    pod["status"] = json!({"phase": "Pending"});
+    if let Some(class) = class {
+        pod["status"]["qosClass"] = class;
+    }
+    pod
 }
 
 /// The API servers issue a new token for such a Secret.
@@ -199,6 +221,31 @@ mod tests {
                 "{key}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_copy_holds_its_namespaces_and_takes_running_pods_off_their_nodes() {
+        let namespace = json!({"metadata": {"name": "a"}});
+        let pod =
+            |phase| json!({"spec": {"nodeName": "n"}, "status": {"phase": phase, "qosClass": "Burstable"}});
+        let copied = |key, object| amended(Relation::Copy, key, &object);
+        assert_eq!(
+            amended(Relation::Successor, "/registry/namespaces/a", &namespace),
+            namespace
+        );
+        assert_eq!(
+            amended(Relation::Successor, "/registry/pods/a/p", &pod("Running")),
+            pod("Running")
+        );
+        assert_eq!(
+            copied("/registry/namespaces/a", namespace)["metadata"]["labels"][hold::LABEL],
+            "true"
+        );
+        assert_eq!(
+            copied("/registry/pods/a/p", pod("Running")),
+            json!({"spec": {}, "status": {"phase": "Pending", "qosClass": "Burstable"}})
+        );
+        assert_eq!(copied("/registry/pods/a/p", pod("Succeeded")), pod("Succeeded"));
     }
 
     #[test]

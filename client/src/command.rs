@@ -1,7 +1,7 @@
 //! The client's part of the command line. The binary adds the flags that select a cluster.
 
 use crate::cluster::Cluster;
-use crate::{addons, dashboard, debug, history, undo, why};
+use crate::{addons, dashboard, debug, history, release, undo, why};
 use clap::Subcommand;
 use std::process::ExitCode;
 
@@ -25,6 +25,8 @@ pub enum Command {
     /// returns with the reclaim policy `Retain`. If you may not read PVs, a PVC stays pending until an
     /// administrator repeats the command. Earlier tokens of a recreated service account stay invalid.
     Undo(undo::Undo),
+    /// Let the workloads of a restored copy run, after a list of the volumes that they share with the original
+    Release(release::Release),
     /// Open the web console, signed in as the user of the kubeconfig
     Dashboard(dashboard::Dashboard),
     /// Add an Ingress controller, a registry, monitoring or logging to a cluster
@@ -42,6 +44,7 @@ impl Command {
             Self::Why(options) => return why::run(options, cluster).await,
             Self::Undo(options) => return undo::run(options, cluster).await,
             Self::History(options) => history::run(options, cluster).await?,
+            Self::Release(options) => release::run(options, cluster).await?,
             Self::Dashboard(options) => dashboard::open(options, cluster).await?,
             Self::Addons(command) => addons::run(command, cluster).await?,
             Self::Debug(command) => debug::run(command, cluster).await?,

@@ -1,4 +1,4 @@
-//! The commands that use a cluster through its API: `why`, `history`, `undo`, `dashboard`, `addons` and `debug`.
+//! The commands that use a cluster through its API: `why`, `history`, `undo`, `release`, `dashboard`, `addons` and `debug`.
 //!
 //! This crate doesn't know how clusters are set up. The binary hands each command a [`cluster::Cluster`].
 
@@ -6,6 +6,7 @@ pub mod addons;
 pub mod advice;
 pub mod cluster;
 mod command;
+mod confirmation;
 mod dashboard;
 mod debug;
 pub mod diagnosis;
@@ -13,6 +14,7 @@ pub mod history;
 pub mod leaders;
 pub mod output;
 pub mod pod_network;
+mod release;
 pub mod status;
 mod subject;
 mod undo;

@@ -26,14 +26,14 @@ mod volumes;
 mod writer;
 
 use crate::cluster::{Cluster, Connection};
+use crate::confirmation::confirm;
 use crate::history::catalog::Catalog;
 use crate::history::{self, words};
 use crate::subject::{self, Subject, text};
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use jiff::Timestamp;
 use plan::Plan;
-use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 use target::Target;
@@ -47,7 +47,8 @@ const CRD_ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Args)]
 #[command(
     after_help = "Without --to or --change, it undoes the object's last change. It never deletes anything. With \
-                  --to, RBAC objects and tokens return only if you name them. Exits with 0 if everything is restored, 6 if \
+                  --to, what running programs have written and what would widen access return only if you name \
+                  them. Exits with 0 if everything is restored, 6 if \
                   something is refused or can't be restored, and 1 if a write failed."
 )]
 pub struct Undo {
@@ -159,7 +160,7 @@ async fn write(
         return Ok(true);
     }
     if !options.yes {
-        confirm()?;
+        confirm("Write this?")?;
     }
     let mut missing = write_steps(client, catalog, plan).await?;
     missing.extend(volumes::await_return(client, plan).await);
@@ -219,19 +220,4 @@ async fn write_steps(client: &kube::Client, catalog: &Catalog, plan: &Plan) -> a
         plan.steps.len()
     );
     Ok(done.into_iter().flat_map(|(_, written)| written.flaws).collect())
-}
-
-fn confirm() -> anyhow::Result<()> {
-    ensure!(
-        io::stdin().is_terminal(),
-        "nothing was written, because there is no terminal to ask on; add --yes"
-    );
-    eprint!("Write this? [y/N] ");
-    io::stderr().flush()?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        bail!("nothing was written");
-    }
-    Ok(())
 }

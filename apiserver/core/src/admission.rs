@@ -13,6 +13,7 @@ mod defaults;
 mod devices;
 mod expressions;
 mod external_ips;
+mod hold;
 mod limit_ranger;
 mod mountable_secrets;
 mod namespace_lifecycle;
@@ -203,6 +204,7 @@ pub fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Con
         .iter()
         .filter(|(plugin, _)| plugins.has(*plugin))
         .try_for_each(|(_, validate)| validate(request, object, context))?;
+    hold::validate(request, object, context)?;
     // Upstream checks this in the registry, so it isn't a plugin that could be disabled.
     devices::validate(request, object, context)
 }

@@ -48,7 +48,7 @@ pub(super) const HEADINGS: &[Heading] = &[
         "namespace", "all-namespaces", "since", "until", "user", "derived", "limit",
     ] },
     Heading { title: "Cluster selection", commands: &[
-        "why", "history", "undo", "chaos operator", "apply", "backup schedule", "backup list", "backup verify",
+        "why", "history", "undo", "release", "chaos operator", "apply", "backup schedule", "backup list", "backup verify",
     ], flags: &[
         "profile", "kubeconfig", "context", "pki",
     ] },

@@ -12,7 +12,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ]),
     ("Any cluster", &["status", "why", "history", "undo", "dashboard", "service", "image", "addons"]),
     ("Machines", &["init", "join", "apply", "leave", "remove", "server", "token", "doctor"]),
-    ("Maintenance", &["upgrade", "store", "backup", "keys", "kubeadm", "debug"]),
+    ("Maintenance", &["upgrade", "store", "backup", "release", "keys", "kubeadm", "debug"]),
     ("Components", &["run", "kvstore"]),
     ("This program", &["version", "completion", "man"]),
 ];

@@ -9,7 +9,7 @@ use trireme_machines::cli::Target;
 const COMMANDS: &[&str] = &[
     "remove", "backup schedule", "backup key", "keys list", "keys renew", "keys rotate", "keys revoke",
     "keys revoked", "keys unrevoke", "server list", "server remove",
-    "why", "history", "undo", "dashboard", "addons list", "addons enable", "addons disable", "debug bundle",
+    "why", "history", "undo", "release", "dashboard", "addons list", "addons enable", "addons disable", "debug bundle",
 ];
 
 pub(super) fn add(command: Command) -> Command {

@@ -15,6 +15,7 @@ pub mod declared_features;
 pub mod dns_settings;
 pub mod folder_volumes;
 pub mod hash;
+pub mod hold;
 pub mod host_ports;
 pub mod names;
 pub mod network_conditions;

@@ -8,6 +8,7 @@ use crate::node_info::NodeInfo;
 use crate::pod_info::{PodInfo, SpreadConstraint};
 use crate::volumes::Volumes;
 use crate::{sample, scores};
+use kuberules::hold;
 use kuberules::selector::Selector;
 use std::sync::Arc;
 
@@ -35,12 +36,17 @@ pub fn schedule(
     group: Option<&Selector>,
     pick: impl FnOnce(u64) -> u64,
 ) -> Result<String, NoFit> {
+    let refusal = |message, plugins| NoFit {
+        diagnosis: Diagnosis::for_pod(cluster.node_count(), message, plugins),
+        candidates: Vec::new(),
+    };
+    let namespace = cluster.namespaces.get(&*pod.namespace);
+    if namespace.is_some_and(|labels| labels.contains_key(hold::LABEL)) {
+        return Err(refusal(hold::reason(&pod.namespace), Plugins::HOLD));
+    }
     if allowed_passes(cluster, volumes, pod) == 0 {
         let message = format!("the pod's scheduling rules need more than {MAX_COMPARISONS} comparisons");
-        return Err(NoFit {
-            diagnosis: Diagnosis::for_pod(cluster.node_count(), message, Plugins::NONE),
-            candidates: Vec::new(),
-        });
+        return Err(refusal(message, Plugins::NONE));
     }
     cluster.index_topologies_of(pod);
     cluster.devices.prepare(pod);

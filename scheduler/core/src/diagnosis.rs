@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+/// The prefixes of the taints that messages name. Others may tell a tenant about another one's nodes.
+const PUBLIC_TAINTS: [&str; 2] = ["node.kubernetes.io/", "node-role.kubernetes.io/"];
+
 /// A bit set of the plugins that can reject a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Plugins(u32);
@@ -22,6 +25,8 @@ impl Plugins {
     pub const NODE_VOLUME_LIMITS: Self = Self(1 << 10);
     pub const DYNAMIC_RESOURCES: Self = Self(1 << 11);
     pub const NODE_DECLARED_FEATURES: Self = Self(1 << 12);
+    /// The pod's namespace is held. Upstream has no such plugin.
+    pub const HOLD: Self = Self(1 << 13);
     pub const NONE: Self = Self(0);
     pub const ALL: Self = Self(u32::MAX);
 
@@ -144,10 +149,11 @@ impl Reason {
         let text = match self {
             Self::NodeName => "node(s) didn't match the requested node name",
             Self::Unschedulable => "node(s) were unschedulable",
-            Self::Taint { key, value } => {
+            Self::Taint { key, value } if PUBLIC_TAINTS.iter().any(|prefix| key.starts_with(prefix)) => {
                 into.push(format!("node(s) had untolerated taint {{{key}: {value}}}"));
                 return;
             }
+            Self::Taint { .. } => "node(s) had untolerated taint(s)",
             Self::NodeAffinity => "node(s) didn't match Pod's node affinity/selector",
             Self::Ports => "node(s) didn't have free ports for the requested pod ports",
             Self::Insufficient { common, extended, .. } => {

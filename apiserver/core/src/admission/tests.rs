@@ -212,6 +212,23 @@ fn nothing_is_created_in_a_namespace_that_is_missing_or_ending() {
 }
 
 #[test]
+fn a_held_namespace_takes_only_pods_that_still_need_a_node() {
+    let held = Cluster::usual().with(
+        "namespaces",
+        json!({"metadata": {"name": "ns", "labels": {"trireme.io/held": ""}}}),
+    );
+    run(&CREATE_POD, &mut pod(), &held).expect("admitted");
+    let placed = || json!({"metadata": {"name": "p", "namespace": "ns"}, "spec": {"nodeName": "n", "containers": [{"name": "c"}]}});
+    run(&CREATE_POD, &mut placed(), &Cluster::usual()).expect("admitted");
+    let error = run(&CREATE_POD, &mut placed(), &held).expect_err("rejected");
+    assert!(
+        error.message.contains("`trireme release ns`"),
+        "{}",
+        error.message
+    );
+}
+
+#[test]
 fn a_limit_range_fills_in_and_then_bounds() {
     let range = json!({"metadata": {"name": "l", "namespace": "ns"}, "spec": {"limits": [
         {"type": "Container", "default": {"cpu": "500m"}, "defaultRequest": {"cpu": "100m"}, "max": {"cpu": "1"}}]}});

@@ -20,6 +20,7 @@ const SAMPLE: usize = 16;
 /// Later filters come first, because the nodes that they reject were closest to fitting.
 #[rustfmt::skip]
 const REFUSALS: &[Meaning] = &[
+    ("namespace is held", "its namespace is held, because this cluster is a restored copy", "To let the namespace's workloads run, use `trireme release NAMESPACE`."),
     ("required features", "the nodes lack a feature that it uses", "Upgrade a node, or remove the pod's RestartAllContainers rule."),
     ("readwriteoncepod", "another pod uses its ReadWriteOncePod claim", "Stop the other pod, or give each pod its own claim."),
     ("volume node affinity|persistentvolume's node affinity|volume zone", "its volume is on a node that it can't use", "Let it run on the volume's node, or move the data to a new claim."),

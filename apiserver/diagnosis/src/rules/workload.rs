@@ -19,6 +19,7 @@ use kubeview::core_v1::Service;
 
 #[rustfmt::skip]
 const REFUSALS: &[Meaning] = &[
+    ("namespace is held", "its namespace is held, because this cluster is a restored copy", "To let the namespace's workloads run, use `trireme release NAMESPACE`."),
     ("failed calling webhook", "an admission webhook can't be called", "Repair the webhook, or delete its configuration."),
     ("admission webhook|admissionpolicy", "an admission webhook or policy denies them", "Change the template as the message demands."),
     ("has used up its share", "the namespace has used up its budget", "Delete objects of the resource that takes most of it, or give the servers more memory or disk space."),

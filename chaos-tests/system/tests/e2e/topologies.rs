@@ -87,6 +87,7 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     let word = ["get", "secret", "sealed", "-o", "jsonpath={.data.word}"];
     assert_eq!(restored.kubectl(&word), "b3Blbg==");
     // The nodes of the other cluster are still listed, and get none.
+    restored.trireme(&["release", "default", "--yes"]);
     restored.kubectl(&["run", "fresh", "--image=trireme/hello:1"]);
     restored.kubectl(&["wait", "pod/fresh", "--for=condition=Ready", "--timeout=120s"]);
 }

@@ -2,7 +2,7 @@
 //!
 //! - Every restore forgets the servers and the roll-outs of the past, and marks the nodes as unreachable.
 //! - With other CAs, all that the former ones have signed goes.
-//! - A copy loses all that leads to the original's nodes, pods and disks.
+//! - A copy loses all that leads to the original's nodes, pods and disks, and its namespaces are held.
 
 use crate::desired::files::settings_of;
 use crate::desired::record::STATE;

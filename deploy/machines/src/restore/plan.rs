@@ -319,5 +319,5 @@ const FORMER_SERVERS: &str = "WARNING: the nodes still trust the former servers;
 const COPY_REMARKS: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `backup restore --take-over` replaces a \
      lost cluster",
-    "WARNING: the copy's workloads keep their credentials for outside systems, such as databases and clouds",
+    "no workload runs in the copy until `trireme release NAMESPACE` lets it",
 ];

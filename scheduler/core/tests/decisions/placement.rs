@@ -41,7 +41,7 @@ fn each_filter_refuses_with_upstreams_words() {
             )],
             vec![],
             json!({}),
-            refused("node(s) had untolerated taint {k: v}"),
+            refused("node(s) had untolerated taint(s)"),
         ),
         (
             "selector",
@@ -159,10 +159,7 @@ fn reasons_of_many_nodes_are_counted_and_sorted() {
     let spec = json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": "5"}}}]});
     assert_eq!(
         decide(&mut cluster(nodes, vec![]), pod("new", spec)),
-        Err(
-            "0/3 nodes are available: 1 node(s) had untolerated taint {role: }, 2 Insufficient cpu."
-                .to_owned()
-        )
+        Err("0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 Insufficient cpu.".to_owned())
     );
 }
 

@@ -82,7 +82,7 @@ impl View {
                 .new
                 .map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
             keep(&mut self.cluster.namespaces, change.key, labels);
-            self.wake(Plugins::INTER_POD_AFFINITY);
+            self.wake(Plugins::INTER_POD_AFFINITY.with(Plugins::HOLD));
         }
         while let Some(change) = self.suspects.next(&mut self.changes.nodes) {
             self.node_changed(&change);

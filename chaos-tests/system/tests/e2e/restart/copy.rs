@@ -72,3 +72,89 @@ fn a_copy_leaves_the_volumes_of_the_original_alone_and_gets_its_own_cas() {
         "start\n"
     );
 }
+
+/// Each of these pods would write to a share that the original uses.
+const BILLING: &str = r#"
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: billing}
+spec: {schedule: "* * * * *", jobTemplate: {spec: {template: {spec: POD}}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: bare}
+spec: POD
+"#;
+const POD: &str = r#"{restartPolicy: OnFailure, tolerations: [{operator: Exists, effect: NoExecute}],
+  terminationGracePeriodSeconds: 1, volumes: [{name: share, hostPath: {path: /tmp}}],
+  containers: [{name: c, image: "trireme/hello:1"}]}"#;
+
+#[test]
+fn a_copy_runs_nothing_until_its_namespace_is_released() {
+    let original = World::up("billing", 1);
+    let workloads = original.file("billing.yaml", &BILLING.replace("POD", POD));
+    original.kubectl(&["apply", "-f", &workloads]);
+    original.kubectl(&["wait", "pod/bare", "--for=condition=Ready", "--timeout=120s"]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let [backup, key] =
+        ["backup", "key"].map(|name| directory.path().join(name).to_string_lossy().into_owned());
+    std::fs::write(&key, "the passphrase of this test\n").expect("a file");
+    original.trireme(&["backup", "save", &backup, "--key-file", &key]);
+    drop(original);
+
+    let copy = World::with("held", &["--restore", &backup, "--key-file", &key]);
+    let reason = "-o=jsonpath={.status.conditions[*].message}";
+    copy.kubectl_until(&["get", "pod/bare", reason], |said| {
+        said.contains("trireme release default")
+    });
+    let node = format!("{}-1", copy.profile);
+    let pinned = format!(r#"--overrides={{"spec": {{"nodeName": "{node}"}}}}"#);
+    let binding = format!(
+        r#"{{"apiVersion": "v1", "kind": "Binding", "metadata": {{"name": "bare"}}, "target": {{"name": "{node}"}}}}"#
+    );
+    let binding = copy.file("binding.json", &binding);
+    for words in [
+        &["run", "pinned", "--image=trireme/hello:1", &pinned][..],
+        &["create", "--validate=false", "-f", &binding],
+        &[
+            "create",
+            "--raw=/api/v1/namespaces/default/pods/bare/binding",
+            "-f",
+            &binding,
+        ],
+        &["create", "job", "now", "--from=cronjob/billing"],
+    ] {
+        let output = copy.kubectl_command(words).output().expect("kubectl");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains("the namespace is held"), "{words:?}: {said}");
+    }
+    // A new namespace has nothing of the original.
+    copy.kubectl(&["create", "namespace", "new"]);
+    copy.kubectl(&["run", "-n=new", "fresh", "--image=trireme/hello:1"]);
+    copy.kubectl(&[
+        "wait",
+        "-n=new",
+        "pod/fresh",
+        "--for=condition=Ready",
+        "--timeout=120s",
+    ]);
+
+    assert!(
+        copy.trireme_refused(&["release", "default"])
+            .contains("add --yes")
+    );
+    assert!(
+        copy.trireme(&["release", "-A", "--dry-run"])
+            .contains("hostPath /tmp")
+    );
+    assert_eq!(
+        copy.kubectl(&["get", "pod/bare", "-o=jsonpath={.spec.nodeName}"]),
+        ""
+    );
+    copy.trireme(&["release", "default", "--yes"]);
+    copy.kubectl(&["wait", "pod/bare", "--for=condition=Ready", "--timeout=120s"]);
+    assert!(
+        copy.kubectl(&["get", "namespaces", "-l=trireme.io/held"])
+            .contains("kube-system")
+    );
+}
