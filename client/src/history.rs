@@ -7,7 +7,8 @@ pub mod words;
 
 pub use words::parse_time;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Connection};
+use crate::confirmation::confirm;
 use crate::output::Output;
 use crate::subject::{self, Subject};
 use anyhow::Context as _;
@@ -54,6 +55,13 @@ pub struct History {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..i64::MAX),
           conflicts_with_all = ["kind", "since", "until", "user"])]
     change: Option<i64>,
+    /// Erase the earlier values of one object on all servers, for example after it has held a password
+    #[arg(long, requires = "kind",
+          conflicts_with_all = ["all_namespaces", "since", "until", "user", "derived", "change"])]
+    erase: bool,
+    /// With --erase, don't ask for a confirmation
+    #[arg(short, long, requires = "erase")]
+    yes: bool,
     /// Format of the list
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -64,7 +72,9 @@ pub async fn run(options: &History, cluster: &dyn Cluster) -> anyhow::Result<()>
     if let Some((since, until)) = options.since.zip(options.until) {
         anyhow::ensure!(since <= until, "--since must be earlier than --until");
     }
-    let client = cluster.connect()?.client;
+    let Connection {
+        client, namespace, ..
+    } = cluster.connect()?;
     if let Some(revision) = options.change {
         return show(&client, revision, options.output).await;
     }
@@ -80,6 +90,9 @@ pub async fn run(options: &History, cluster: &dyn Cluster) -> anyhow::Result<()>
         resource,
         ..Query::default()
     };
+    if options.erase {
+        return erase(&client, query, namespace, options.yes).await;
+    }
     let listing = requests::changes(&client, &query, options.limit as usize).await?;
     if options.output == Output::Json {
         return print_json(&listing);
@@ -93,6 +106,41 @@ pub async fn run(options: &History, cluster: &dyn Cluster) -> anyhow::Result<()>
     for remark in remarks(&listing, options.since) {
         eprintln!("{}", printable(&remark));
     }
+    Ok(())
+}
+
+/// `namespace` is that of the context.
+async fn erase(client: &kube::Client, mut query: Query, namespace: String, yes: bool) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !query.name.is_empty(),
+        "name one object, such as `configmap/settings`"
+    );
+    let catalog = Catalog::new(&subject::groups(client).await?);
+    let resource = catalog
+        .find(&query.group, &query.resource)
+        .context("its kind isn't served")?;
+    let mut object = printable(&format!("{}/{}", resource.kind.to_lowercase(), query.name));
+    if !resource.namespaced {
+        query.namespace.clear();
+    } else {
+        if query.namespace.is_empty() {
+            query.namespace = namespace;
+        }
+        object += &format!(" in namespace {}", printable(&query.namespace));
+    }
+    // A mistyped name must not look like a success.
+    query.derived = true;
+    let known = requests::changes(client, &query, 1).await?;
+    if known.changes.is_empty() {
+        eprintln!("warning: this server's history has no change of {object}; check its name and namespace");
+    }
+    if !yes {
+        confirm(&format!(
+            "Erase the earlier values of {object}? No undo can bring them back."
+        ))?;
+    }
+    requests::erase(client, &query).await?;
+    println!("The earlier values of {object} are erased. The store forgets its own within 10 minutes.");
     Ok(())
 }
 
@@ -146,7 +194,7 @@ async fn show(client: &kube::Client, revision: i64, output: Output) -> anyhow::R
     let entry = requests::change(client, revision).await?;
     let catalog = Catalog::new(&subject::groups(client).await?);
     let mut values: Option<[Option<Value>; 2]> = None;
-    // The store may still have a Secret's values, but they don't belong on a terminal.
+    // A Secret's values don't belong on a terminal.
     if let Some(resource) = catalog
         .find(&entry.subject.group, &entry.subject.resource)
         .filter(|_| !entry.without_values)
@@ -188,7 +236,9 @@ async fn show(client: &kube::Client, revision: i64, output: Output) -> anyhow::R
         Some([before, after]) => difference::lines(before.as_ref(), after.as_ref())?
             .iter()
             .for_each(|line| println!("{line}")),
-        None if entry.without_values => println!("The history doesn't keep its values."),
+        None if entry.without_values => {
+            println!("Its values aren't shown: they are encrypted, erased or weren't kept.")
+        }
         None => println!("Its kind is no longer served, so its values can't be read."),
     }
     Ok(())

@@ -18,6 +18,7 @@ export interface Change {
   time: number;
   type: "Created" | "Updated" | "Deleted";
   user?: string;
+  impersonator?: string;
   /** Empty if the object doesn't tell who wrote. */
   managers: string[];
   onlyStatus: boolean;
@@ -92,7 +93,8 @@ export function possibleCauses(changes: Listed[], about: Reference, dependsOn: R
   );
 }
 
-export function headline({ type, user, managers, onlyStatus }: Change): string {
+export function headline({ type, user: acting, impersonator, managers, onlyStatus }: Change): string {
+  const user = impersonator && acting ? `${impersonator} as ${acting}` : acting;
   const what = onlyStatus ? "Status changed" : type === "Updated" ? "Changed" : type;
   const through = managers.join(", ");
   const author = user && through ? `${user} (${through})` : user || through;

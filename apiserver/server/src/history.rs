@@ -3,7 +3,7 @@
 //! Each server records for itself what the writes in the store replaced (`recorder`), appends
 //! that to its files (`journal`), and searches them for requests (`reader`). The rules and the
 //! format are in [`apiserver_core::history`]. `verbs::past` serves the past of one resource, and
-//! `listing` the changes of all.
+//! `listing` the changes of all. `erasure` removes the values of one object.
 //!
 //! The history also begins again when the resources of the `EncryptionConfiguration` change. A new server has
 //! none from before it joined. Writes during a restart get the time of the last renewal of a leader's Lease.
@@ -12,6 +12,7 @@
 //! store was full. Nor do writes of a status, and those of the control plane and the nodes to pods. Then the
 //! field manager comes from the object's `managedFields`.
 
+mod erasure;
 mod journal;
 mod listing;
 mod reader;
@@ -22,15 +23,17 @@ mod shares;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use listing::{is_asked, list_changes};
+pub(crate) use erasure::ERASED;
+pub(crate) use listing::{is_asked, serve};
 pub(crate) use reader::{Located, Reader};
-pub(crate) use recorder::{is_recorded, record};
+pub(crate) use recorder::{is_described, record};
 pub(crate) use rights::first_readable;
 pub(crate) use shares::OMITTED;
 
 use crate::turns::{Lane, Turns};
 use crate::user::UserInfo;
 use apiserver_core::history::{Batch, Damaged, Retention};
+use erasure::Erasure;
 use journal::Journal;
 use parking_lot::Mutex;
 use shares::Shares;
@@ -76,6 +79,7 @@ pub(crate) struct History {
     shares: Mutex<Shares>,
     figures: Mutex<Figures>,
     searches: Turns,
+    erasing: tokio::sync::Mutex<()>,
     /// The last revision that has been added to the pending records.
     reached: watch::Sender<i64>,
 }
@@ -107,6 +111,7 @@ impl History {
             shares: Mutex::default(),
             figures: Mutex::default(),
             searches: Turns::new(SEARCHES),
+            erasing: tokio::sync::Mutex::default(),
             reached: watch::Sender::new(0),
         }
     }
@@ -153,6 +158,16 @@ impl History {
         figures.written_bytes += written;
         *slot = Some(journal);
         Ok(())
+    }
+
+    /// Writes the pending records, and then applies [`Journal::erase_values`]. This blocks.
+    fn erase_values(&self, erasure: &Erasure) -> Result<(), HistoryError> {
+        self.flush()?;
+        self.journal
+            .lock()
+            .as_mut()
+            .ok_or(HistoryError::Closed)?
+            .erase_values(erasure)
     }
 
     /// Applies [`Journal::undo_leap`]. If that succeeds, the pending records go too. This blocks.

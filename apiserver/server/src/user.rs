@@ -10,6 +10,8 @@ pub(crate) struct UserInfo {
     pub uid: String,
     pub groups: Vec<String>,
     pub extra: BTreeMap<String, Vec<String>>,
+    /// The name of the user who acts as this one, if any. Only the history reads it.
+    pub impersonator: String,
 }
 
 /// Copies a list of groups, audiences or extra values.

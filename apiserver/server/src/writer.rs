@@ -117,7 +117,7 @@ impl Writer {
         Guard {
             revision,
             term: self.term.as_deref(),
-            author: (self.subresource != "status").then_some((&self.user.username, &self.manager)),
+            author: (self.subresource != "status").then_some((&self.user, &self.manager)),
         }
     }
 

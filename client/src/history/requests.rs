@@ -83,6 +83,13 @@ pub async fn changes(client: &kube::Client, query: &Query, most: usize) -> anyho
     }
 }
 
+/// Erases the earlier values of the one object that `query` names.
+pub async fn erase(client: &kube::Client, query: &Query) -> anyhow::Result<()> {
+    let request = http::Request::delete(query.path(1)).body(Vec::new())?;
+    let erased = api::with_retries(|| client.request_text(request.clone())).await;
+    erased.map(drop).context("failed to erase the object's past")
+}
+
 /// Returns the change with this revision.
 pub async fn change(client: &kube::Client, revision: i64) -> anyhow::Result<Entry> {
     let query = Query {

@@ -34,13 +34,13 @@ pub fn age(milliseconds: i64) -> String {
 
 /// Names the user and the field manager, as far as they are known.
 pub fn author(change: &Change) -> String {
-    let user = if change.user.is_empty() {
-        "unknown"
-    } else {
-        &change.user
+    let user = match (&*change.impersonator, &*change.user) {
+        (_, "") => "unknown".to_owned(),
+        ("", user) => user.to_owned(),
+        (impersonator, user) => format!("{impersonator} as {user}"),
     };
     match Vec::from_iter(change.managers.iter().cloned()).join(", ") {
-        managers if managers.is_empty() => user.to_owned(),
+        managers if managers.is_empty() => user,
         managers => format!("{user} ({managers})"),
     }
 }

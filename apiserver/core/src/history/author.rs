@@ -18,16 +18,35 @@ pub struct Author {
     /// The field manager.
     #[prost(string, tag = "2")]
     pub manager: String,
+    /// The user who has sent the request, if that one impersonated `user`.
+    #[prost(string, tag = "3")]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub impersonator: String,
 }
 
 impl Author {
     pub fn new(user: &str, manager: &str) -> Self {
-        let [user, manager] = [user, manager].map(|name| name.chars().take(MAX_NAME).collect());
-        Self { user, manager }
+        Self {
+            user: shortened(user),
+            manager: shortened(manager),
+            impersonator: String::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn impersonated_by(self, user: &str) -> Self {
+        Self {
+            impersonator: shortened(user),
+            ..self
+        }
     }
 
     /// Whether the user is a part of the control plane or a node.
     pub fn is_component(user: &str) -> bool {
         COMPONENTS.contains(&user) || user.starts_with("system:node:")
     }
+}
+
+fn shortened(name: &str) -> String {
+    name.chars().take(MAX_NAME).collect()
 }

@@ -34,6 +34,9 @@ pub struct Change {
     /// Empty if the write had no [`Author`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub user: String,
+    /// The user who acted as `user`, if any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub impersonator: String,
     /// Empty if the managed fields don't tell, as for a deletion or for a write that only removes fields.
     pub managers: BTreeSet<String>,
     pub only_status: bool,
@@ -60,6 +63,7 @@ pub fn describe(at: Moment, before: Option<&Value>, after: Option<&Value>) -> Ch
         at,
         r#type: ChangeType::Deleted,
         user: String::new(),
+        impersonator: String::new(),
         managers: BTreeSet::new(),
         only_status: false,
         fields: Vec::new(),
@@ -100,8 +104,13 @@ impl Change {
     /// Names the author, who is known for certain, in place of what the managed fields suggest.
     #[must_use]
     pub fn by(mut self, author: Option<Author>) -> Self {
-        if let Some(Author { user, manager }) = author {
-            self.user = user;
+        if let Some(Author {
+            user,
+            manager,
+            impersonator,
+        }) = author
+        {
+            (self.user, self.impersonator) = (user, impersonator);
             if !manager.is_empty() {
                 self.managers = BTreeSet::from([manager]);
             }

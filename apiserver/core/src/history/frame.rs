@@ -87,6 +87,56 @@ impl Head {
         self.moments.last().copied()
     }
 
+    /// Encodes the frame that has this head.
+    fn with_body(&self, body: &[u8]) -> Vec<u8> {
+        let mut frame = vec![0; LENGTH_BYTES];
+        let length = pack(&self.encode_to_vec(), &mut frame) as u32;
+        frame[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+        frame.extend_from_slice(body);
+        frame
+    }
+
+    /// Encodes this frame again, with `replacement` in place of the values of the chosen records of `directory`.
+    ///
+    /// # Errors
+    /// When `body` is damaged.
+    pub fn with_replaced_values(
+        mut self,
+        mut body: &[u8],
+        directory: &str,
+        is_chosen: impl Fn(&Record) -> bool,
+        replacement: &[u8],
+    ) -> Result<Vec<u8>, Damaged> {
+        let mut rewritten = Vec::with_capacity(body.len());
+        for block in &mut self.blocks {
+            let index = body.split_off(..block.index_bytes as usize).ok_or(Damaged)?;
+            let values = body.split_off(..block.values_bytes as usize).ok_or(Damaged)?;
+            let mut records = match block.directory == directory {
+                true => open_index(index)?,
+                false => Vec::new(),
+            };
+            if !records.iter().any(&is_chosen) {
+                rewritten.extend_from_slice(index);
+                rewritten.extend_from_slice(values);
+                continue;
+            }
+            let (values, mut kept) = (open_values(values)?, Vec::new());
+            for record in &mut records {
+                let value = if is_chosen(record) {
+                    replacement
+                } else {
+                    record.value(&values)?
+                };
+                record.start = kept.len() as u64;
+                kept.extend_from_slice(value);
+                record.end = kept.len() as u64;
+            }
+            block.index_bytes = pack(&Index { records }.encode_to_vec(), &mut rewritten);
+            block.values_bytes = pack(&kept, &mut rewritten);
+        }
+        Ok(self.with_body(&rewritten))
+    }
+
     /// Returns the size of the frame after its head.
     pub fn body_bytes(&self) -> u64 {
         let sizes = self.blocks.iter();
@@ -191,11 +241,7 @@ impl Batch {
             moments: self.moments,
             blocks,
         };
-        let mut frame = vec![0; LENGTH_BYTES];
-        let length = pack(&head.encode_to_vec(), &mut frame) as u32;
-        frame[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-        frame.extend_from_slice(&body);
-        frame
+        head.with_body(&body)
     }
 }
 

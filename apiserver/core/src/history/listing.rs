@@ -67,7 +67,7 @@ pub struct Entry {
     pub change: Change,
     /// Whether it follows from another change: a controller made it, or it completes a deletion.
     pub derived: bool,
-    /// Whether the history lacks the object's values, as it does for a Secret. Then there are no fields.
+    /// Whether the object's values are missing or encrypted, as those of a Secret are. Then there are no fields.
     pub without_values: bool,
 }
 
@@ -155,7 +155,7 @@ impl Entry {
                 .managers
                 .iter()
                 .any(|manager| COMPONENT_MANAGERS.contains(&manager.as_str())),
-            user => Author::is_component(user),
+            user => Author::is_component(user) && change.impersonator.is_empty(),
         };
         let derived = is_by_component
             || before.is_terminating()

@@ -49,6 +49,7 @@ pub(crate) async fn impersonated(
     let request = AccessRequest::from_request(info, query);
     let mut granted = grant(state, requester, requested, &request).await?;
     add_implied_groups(&mut granted.user);
+    granted.user.impersonator.clone_from(&requester.username);
     tracing::debug!(by = %requester.username, "as" = %granted.user.username, "allowed an impersonation");
     Ok(Some(granted))
 }

@@ -326,7 +326,7 @@ impl HandlerChain {
         }
         if history::is_asked(&info, &user) {
             request_state.record_decision(None);
-            let listing = history::list_changes(state, self.history.as_ref(), &user, query);
+            let listing = history::serve(state, self.history.as_ref(), &info, &user, query);
             return within(timeout, Box::pin(listing)).await;
         }
         if empty_resources::is_asked(&info, &user) {

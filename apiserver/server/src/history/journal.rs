@@ -1,15 +1,21 @@
 //! The files of the history: segments that follow each other without a gap. Only the last one grows.
 
+use super::HistoryError;
+use super::erasure::{ERASED, Erasure};
 use super::reader::{Frames, Reader};
 use apiserver_core::history::{Batch, Moment, Retention};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const SUFFIX: &str = ".history";
+/// A segment that is being rewritten. It looks like one of another origin, so the next start removes it.
+const REWRITTEN: &str = "rewritten-0-0.history";
 
 /// A file with the name `ORIGIN-REVISION-TIME.history`.
 #[derive(Clone)]
@@ -18,6 +24,8 @@ pub(super) struct Segment {
     /// The segment holds the writes after this moment.
     pub start: Moment,
     pub bytes: u64,
+    /// Set before another file takes the path. Readers of this one then stop, because their offsets don't fit it.
+    pub is_replaced: Arc<AtomicBool>,
 }
 
 /// A clock that leaps by more than the retention would end the whole history. It has this long to be corrected.
@@ -43,6 +51,7 @@ impl Journal {
                     bytes: path.metadata()?.len(),
                     path,
                     start,
+                    is_replaced: Arc::default(),
                 }),
                 None => std::fs::remove_file(path)?,
             }
@@ -119,6 +128,37 @@ impl Journal {
         Ok(if fits { size } else { 0 })
     }
 
+    /// Rewrites the segments that have earlier values of an object, without those values.
+    pub(super) fn erase_values(&mut self, erasure: &Erasure) -> Result<(), HistoryError> {
+        let mut affected = BTreeSet::new();
+        self.reader()
+            .scan(&erasure.directory, erasure.from.saturating_sub(1), |write| {
+                affected.extend(erasure.covers(&write.record).then(|| write.segment()));
+            })?;
+        let temporary = self.directory.join(REWRITTEN);
+        for index in affected {
+            let segment = &mut self.segments[index];
+            let mut options = OpenOptions::new();
+            let mut file = options
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&temporary)?;
+            let mut frames = Frames::open(segment)?;
+            while let Some((head, body)) = frames.read_whole()? {
+                let is_chosen = |record: &_| erasure.covers(record);
+                file.write_all(&head.with_replaced_values(&body, &erasure.directory, is_chosen, ERASED)?)?;
+            }
+            file.sync_data()?;
+            std::mem::take(&mut segment.is_replaced).store(true, Ordering::SeqCst);
+            std::fs::rename(&temporary, &segment.path)?;
+            segment.bytes = file.metadata()?.len();
+            File::open(&self.directory)?.sync_all()?;
+        }
+        Ok(())
+    }
+
     /// Drops what was recorded since a leap of the clock that has been taken back, so that it can be recorded
     /// again with the right times. Returns whether the rest fits the clock.
     pub(super) fn undo_leap(&mut self, retention: Retention, now: i64) -> io::Result<bool> {
@@ -177,6 +217,7 @@ impl Journal {
                 path,
                 start: self.end,
                 bytes: 0,
+                is_replaced: Arc::default(),
             });
         }
         Ok(self.segments.back_mut().expect("a segment is open"))

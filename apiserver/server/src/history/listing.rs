@@ -3,9 +3,10 @@
 //! A change is shown to whoever may list its resource in its namespace now, as far back as `rights` says.
 //! Other writes don't count towards a page, so they leave no trace in the response.
 
+use super::erasure::erase;
 use super::rights::{creation_of, may_list};
 use super::search::{Found, NAMESPACES, Reach, Scopes, Selection, replaced_values, split_name, state_of};
-use super::{History, HistoryError, OMITTED, Reader, Searcher, is_recorded};
+use super::{History, HistoryError, OMITTED, Reader, Searcher, is_described};
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
 use crate::state::State;
@@ -31,14 +32,15 @@ const STEP: usize = 16;
 const PAGE_BYTES: usize = 4 << 20;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether this is a request for changes, which needs no permission of its own.
+/// Whether this is a request for changes or for an erasure. The permissions on the objects decide both.
 pub(crate) fn is_asked(info: &RequestInfo, user: &UserInfo) -> bool {
-    info.path == PATH && info.verb == "get" && user.in_group("system:authenticated")
+    info.path == PATH && matches!(&*info.verb, "get" | "delete") && user.in_group("system:authenticated")
 }
 
-pub(crate) async fn list_changes(
+pub(crate) async fn serve(
     state: &State,
     history: Option<&Arc<History>>,
+    info: &RequestInfo,
     user: &UserInfo,
     query: &str,
 ) -> Result<Response, ApiError> {
@@ -49,9 +51,20 @@ pub(crate) async fn list_changes(
             "nodes may not read the history".to_owned(),
         ));
     }
-    let selection = selection(query)?;
     let history = history.filter(|history| !history.settings.retention.is_off());
     let history = history.ok_or(HistoryError::Closed)?;
+    match &*info.verb {
+        "delete" => erase(state, history, user, query).await,
+        _ => list_changes(state, history, user, selection(query)?).await,
+    }
+}
+
+async fn list_changes(
+    state: &State,
+    history: &Arc<History>,
+    user: &UserInfo,
+    selection: Selection,
+) -> Result<Response, ApiError> {
     catch_up(state, history).await?;
     let history = history.searcher(Lane::for_user(state, user).await?, user);
     let reader = history.reader().await?;
@@ -241,7 +254,7 @@ async fn still_stored(state: &State, found: &Found, end: i64) -> Result<Option<V
         .first()
         .filter(|stored| stored.mod_revision == found.write.record.revision);
     Ok(
-        stored.map(|stored| match is_recorded(&state.store, &found.directory) {
+        stored.map(|stored| match is_described(&state.store, &found.directory) {
             true => without_secret_copies(&stored.value).into_owned(),
             false => OMITTED.to_vec(),
         }),

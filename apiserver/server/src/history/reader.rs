@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::Ordering;
 
 /// The history as it was at one time. It holds all writes after `oldest`, up to `end`.
 pub(crate) struct Reader {
@@ -31,6 +32,12 @@ struct Place {
     segment: usize,
     offset: u64,
     bytes: u64,
+}
+
+impl Located {
+    pub(super) fn segment(&self) -> usize {
+        self.values.segment
+    }
 }
 
 impl Reader {
@@ -124,7 +131,7 @@ impl Reader {
     }
 
     /// Visits the writes to a resource after `revision`, oldest first.
-    fn scan(
+    pub(super) fn scan(
         &self,
         directory: &str,
         revision: i64,
@@ -182,8 +189,12 @@ pub(super) struct Frames {
 
 impl Frames {
     pub(super) fn open(segment: &Segment) -> io::Result<Self> {
+        let file = File::open(&segment.path)?;
+        if segment.is_replaced.load(Ordering::SeqCst) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         Ok(Self {
-            file: File::open(&segment.path)?,
+            file,
             bytes: segment.bytes,
             offset: 0,
             reached: segment.start,
@@ -208,6 +219,15 @@ impl Frames {
                 offset += bytes;
             }
         }
+    }
+
+    /// Returns the head and the blocks of the next frame.
+    pub(super) fn read_whole(&mut self) -> Result<Option<(Head, Vec<u8>)>, HistoryError> {
+        let Some((head, offset)) = self.read_head()? else {
+            return Ok(None);
+        };
+        let body = self.read(offset, head.body_bytes())?;
+        Ok(Some((head, body)))
     }
 
     /// Returns the head of the next frame, and the offset of its first block.

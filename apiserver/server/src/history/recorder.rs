@@ -3,12 +3,13 @@
 //! The watch includes Leases, which aren't recorded. Their renewals keep its revision ahead of the compaction
 //! even if the store sends no progress notifications.
 
+use super::erasure::Erasure;
 use super::journal::{CLOCK_GRACE_PERIOD, Journal, erase};
 use super::{History, HistoryError, OMITTED, blocking};
 use crate::ledger::account_of;
 use crate::store::layout::prefix_end;
-use crate::store::layout::{AUTHOR, EVENTS, LEASES, REGISTRY, split_key};
-use crate::store::{Replacement, StoreClient, StoreError, StoreWatch};
+use crate::store::layout::{AUTHOR, ERASURE, EVENTS, LEASES, REGISTRY, split_key};
+use crate::store::{Codec, Replacement, StoreClient, StoreError, StoreWatch};
 use apiserver_core::history::{Author, Batch, Moment, is_only_status, without_secret_copies};
 use k8s_openapi::api::coordination::v1::Lease;
 use sha2::{Digest as _, Sha256};
@@ -37,11 +38,13 @@ enum Interruption {
     Correction,
     #[error("the store's revision went back")]
     Rewind,
+    #[error("failed to erase an object's past: {0}")]
+    Erasure(HistoryError),
 }
 
-/// Whether the objects below a resource's key prefix have their values in the history. The files aren't
-/// encrypted, so of what the store encrypts they hold only the keys, which the store doesn't encrypt either.
-pub(crate) fn is_recorded(store: &StoreClient, directory: &str) -> bool {
+/// Whether the history has the plain values of the objects below a resource's key prefix. Its files aren't
+/// encrypted, so it keeps what the store encrypts in that form, and describes no fields of it.
+pub(crate) fn is_described(store: &StoreClient, directory: &str) -> bool {
     directory != LEASES && !store.codec().is_confidential(directory)
 }
 
@@ -66,7 +69,7 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
                 matches!(error.kind(), NotFound | QuotaExceeded | StorageFull)
             }
             Interruption::History(_) | Interruption::Correction => false,
-            Interruption::Clock | Interruption::Rewind => true,
+            Interruption::Clock | Interruption::Rewind | Interruption::Erasure(_) => true,
         };
         if is_lost {
             tracing::warn!(%error, "failed to continue the history; it begins again");
@@ -146,7 +149,15 @@ async fn follow(
             return Err(Interruption::Rewind);
         }
         if let Ok(writes) = tokio::time::timeout_at(flush_at, watch.next_replacements(store)).await {
-            reached = add(history, store, &writes?, reached, present);
+            // An erasure is alone in its revision.
+            for writes in writes?.chunk_by(|_, next| next.key != ERASURE.as_bytes()) {
+                if let Some(erasure) = writes.first().and_then(Erasure::requested_by) {
+                    let history = Arc::clone(history);
+                    let erased = blocking(move || history.erase_values(&erasure)).await;
+                    erased.map_err(Interruption::Erasure)?;
+                }
+                reached = add(history, store, writes, reached, present);
+            }
             history.reached.send_replace(reached.revision);
         }
         if !history.settings.retention.is_ahead(reached, history.now()) {
@@ -194,9 +205,9 @@ fn add(
             time: time.map_or(at.time, |time| time.min(now).max(at.time)),
         };
         if let Some((directory, key)) = key.filter(|(directory, _)| *directory != LEASES) {
-            let has_values = is_recorded(store, directory);
+            let is_plain = is_described(store, directory);
             let replaced = write.previous.as_ref().map(|(revision, value)| {
-                let kept = match has_values {
+                let kept = match is_plain || Codec::is_encrypted(value) {
                     true => history.shares.lock().charge(account_of(directory, key), value),
                     false => OMITTED,
                 };

@@ -55,7 +55,9 @@ impl Selection {
     fn has(&self, directory: &str, record: &Record) -> bool {
         let (namespace, name) = split_name(&record.key);
         let user = record.author.as_ref().map_or("", |author| &author.user);
-        let is_derived = Author::is_component(user) || user.is_empty() && directory == PODS;
+        let impersonator = record.author.as_ref().map_or("", |author| &author.impersonator);
+        let is_derived =
+            Author::is_component(user) && impersonator.is_empty() || user.is_empty() && directory == PODS;
         !record.only_status
             && (self.derived || !is_derived)
             && record.revision < self.before
@@ -63,7 +65,7 @@ impl Selection {
             && (self.namespace.is_empty()
                 || self.namespace == if directory == NAMESPACES { name } else { namespace })
             && (self.names.is_empty() || self.names.contains(name))
-            && (self.user.is_empty() || self.user == user)
+            && (self.user.is_empty() || self.user == user || self.user == impersonator)
     }
 
     fn start(&self, reader: &Reader) -> Result<i64, HistoryError> {

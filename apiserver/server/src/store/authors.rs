@@ -21,11 +21,13 @@ impl StoreClient {
         let (user, manager) = guard.author?;
         let is_frequent = key.starts_with(LEASES)
             || key.starts_with(EVENTS)
-            || key.starts_with(PODS) && Author::is_component(user);
+            || key.starts_with(PODS) && Author::is_component(&user.username) && user.impersonator.is_empty();
         if is_frequent || !self.notes_authors.load(Ordering::Relaxed) || !self.can_fence() {
             return None;
         }
-        let note = serde_json::to_vec(&Author::new(user, manager)).ok()?;
+        let note =
+            serde_json::to_vec(&Author::new(&user.username, manager).impersonated_by(&user.impersonator))
+                .ok()?;
         Some(RequestOp {
             request: Some(put_of(AUTHOR, note.into(), 0)),
         })

@@ -119,6 +119,10 @@ impl Codec {
             .or_else(of_cluster)
     }
 
+    pub(crate) fn is_encrypted(value: &[u8]) -> bool {
+        value.starts_with(ENCRYPTED)
+    }
+
     /// Whether the values at or below `key` are Secrets, or are encrypted like them.
     pub(crate) fn is_confidential(&self, key: &str) -> bool {
         is_always_sealed(key) || self.configured_key(key).is_some()

@@ -8,6 +8,8 @@ pub(crate) const LEASES: &str = "/registry/coordination.k8s.io/leases/";
 pub(crate) const PODS: &str = "/registry/pods/";
 /// The author of the write that has the same revision.
 pub(crate) const AUTHOR: &str = "/registry/trireme/author";
+/// The last request to erase an object's past. Each server's history finds it in its watch.
+pub(crate) const ERASURE: &str = "/registry/trireme/erasure";
 /// The directories below [`REGISTRY`] that hold state of API servers instead of objects: ours, and
 /// kube-apiserver's.
 const SERVER_STATE: [&str; 5] = ["trireme", "masterleases", "peerserverleases", "ranges", "health"];

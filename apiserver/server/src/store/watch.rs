@@ -1,6 +1,5 @@
 //! A watch on a key range of the store. It yields batches of events in revision order.
 
-use super::cipher::ENCRYPTED;
 use super::endpoints::{Chosen, cluster_of};
 use super::{StoreClient, StoreError, Stored};
 use bytes::Bytes;
@@ -39,7 +38,6 @@ pub(crate) struct Replacement {
     /// Empty for a deletion.
     pub value: Bytes,
     /// The earlier revision and value of the key, unless the write created it.
-    /// An encrypted value is left empty.
     pub previous: Option<(i64, Bytes)>,
 }
 
@@ -177,14 +175,13 @@ impl StoreWatch {
             if event.prev_kv.is_none() && kv.create_revision != kv.mod_revision {
                 return Err(StoreError::Compacted);
             }
-            let plain = |value: Bytes| Some(value).filter(|value| !value.starts_with(ENCRYPTED));
             writes.push(Replacement {
                 key: kv.key,
                 revision: kv.mod_revision,
                 value: kv.value,
                 previous: event
                     .prev_kv
-                    .map(|previous| (previous.mod_revision, plain(previous.value).unwrap_or_default())),
+                    .map(|previous| (previous.mod_revision, previous.value)),
             });
         }
         Ok(writes)

@@ -14,6 +14,7 @@ use super::endpoints::{RetryPolicy, StoreIdentity};
 use super::fence::{Fence, begins_with};
 use super::outcome::{Creation, not_revoked};
 use super::{StoreClient, StoreError, Stored, identity};
+use crate::user::UserInfo;
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
@@ -45,7 +46,7 @@ pub(crate) struct Guard<'a> {
     /// The store key of a Lease, and the term that the Lease must still have.
     pub term: Option<&'a (String, Fence)>,
     /// The user and the field manager, for the history.
-    pub author: Option<(&'a str, &'a str)>,
+    pub author: Option<(&'a UserInfo, &'a str)>,
 }
 
 impl From<i64> for Guard<'_> {

@@ -7,10 +7,11 @@ use super::store_list::StoreList;
 use crate::cache::Entry;
 use crate::call::{Call, PLAIN, value_response};
 use crate::history::{
-    History, HistoryError, Located, OMITTED, Reader, Searcher, first_readable, is_recorded,
+    ERASED, History, HistoryError, Located, OMITTED, Reader, Searcher, first_readable, is_described,
 };
 use crate::http::Response;
 use crate::state::State;
+use crate::store::layout::LEASES;
 use crate::store::{Pager, read_object};
 use crate::turns::Lane;
 use apiserver_core::authorization::node_name_of;
@@ -159,9 +160,8 @@ type Values = BTreeMap<String, (i64, Bytes)>;
 impl<'a> Past<'a> {
     async fn new(state: &'a State, history: Searcher<'a>, resource: &'a Resource) -> Result<Self, ApiError> {
         let directory = resource.key_prefix("");
-        if !is_recorded(&state.store, &directory) {
-            let name = &resource.gvr.resource;
-            return Err(ApiError::expired(format!("no history of {name} is kept")));
+        if directory == LEASES {
+            return Err(ApiError::expired("no history of leases is kept"));
         }
         Ok(Self {
             reader: history.reader().await?,
@@ -213,15 +213,13 @@ impl<'a> Past<'a> {
             let mut window = keys.start..window_end.unwrap_or_else(|| keys.end.clone());
             while !window.is_empty() {
                 for (key, (revision, value)) in self.step(&mut pager, &mut window, &mut writes).await? {
-                    if value == OMITTED && filter.could_match(&key) {
-                        return Err(HistoryError::Omitted.into());
+                    if value == ERASED || !filter.could_match(&key) {
+                        continue;
                     }
-                    let decoded = filter
-                        .could_match(&key)
-                        .then(|| Entry::decode(key, &value, revision, &decoding, None));
+                    let value = self.open(&key, &value)?;
                     // An unreadable value is left out, because nobody can repair the past.
-                    let Some(entry) = decoded.and_then(Result::ok).filter(|entry| filter.matches(entry))
-                    else {
+                    let decoded = Entry::decode(key, &value, revision, &decoding, None);
+                    let Some(entry) = decoded.ok().filter(|entry| filter.matches(entry)) else {
                         continue;
                     };
                     if list.is_full() {
@@ -239,6 +237,18 @@ impl<'a> Past<'a> {
             keys.start = window.end;
         }
         Ok(listed)
+    }
+
+    /// Decrypts a past value. One that is unknown fails the list, which would otherwise show it as absent.
+    fn open(&self, key: &str, value: &Bytes) -> Result<Bytes, ApiError> {
+        if value == OMITTED {
+            return Err(HistoryError::Omitted.into());
+        }
+        let key = format!("{}{key}", self.directory);
+        let opened = self.state.store.codec().open(key.as_bytes(), value);
+        opened.map_err(|_| {
+            ApiError::expired("this part of the history was encrypted with a key that has been removed")
+        })
     }
 
     /// Takes the first keys off `keys`, and returns their past values: the present ones, with
@@ -293,6 +303,12 @@ impl<'a> Past<'a> {
 
     /// Describes the latest writes to the object at the store key `key` within `revisions`.
     async fn changes(&self, key: &str, revisions: Range<i64>) -> Result<Value, ApiError> {
+        if !is_described(&self.state.store, &self.directory) {
+            let name = &self.resource.gvr.resource;
+            return Err(ApiError::expired(format!(
+                "the history describes no changes of {name}"
+            )));
+        }
         let key = key[self.directory.len()..].to_owned();
         let (mut values, _) = self.present(&mut Pager::default(), &key, &after(&key)).await?;
         let present = values.remove(&key);
@@ -308,6 +324,10 @@ impl<'a> Past<'a> {
             let mut story = Story::default();
             let mut has_gap = false;
             reader.load(writes.into(), |record, value| {
+                if value == ERASED {
+                    (story, has_gap) = (Story::default(), false);
+                    return;
+                }
                 has_gap |= value == OMITTED;
                 story.continues_with((record.replaced != 0).then_some(value));
                 let at = Moment {

@@ -9,24 +9,35 @@ use trireme_tls::Usage;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
+fn settings(cluster: &Cluster, directory: &str) -> HistorySettings {
+    HistorySettings {
+        directory: cluster.directory().join(directory),
+        retention: Retention {
+            age: Duration::from_secs(3600),
+            bytes: 1 << 30,
+        },
+    }
+}
+
 /// Starts the only server, and waits until it records.
 async fn start(cluster: &mut Cluster, providers: EncryptionProviders) -> Client {
     if let Some(server) = cluster.servers.pop() {
         server.stop().await;
     }
-    let settings = HistorySettings {
-        directory: cluster.directory().join("history"),
-        retention: Retention {
-            age: Duration::from_secs(3600),
-            bytes: 1 << 30,
-        },
-    };
+    let settings = settings(cluster, "history");
     cluster
         .add_server_with(|server| server.with_history(settings).with_encryption_providers(providers))
         .await;
     let client = cluster.client();
     recorded(&client, 0).await;
     client
+}
+
+/// The text must have nothing that repeats, which the compression would replace.
+fn files_have(cluster: &Cluster, directory: &str, text: &str) -> bool {
+    let files = std::fs::read_dir(cluster.directory().join(directory)).expect("a directory");
+    let mut contents = files.map(|file| std::fs::read(file.expect("a file").path()).expect("readable"));
+    contents.any(|content| content.windows(text.len()).any(|part| part == text.as_bytes()))
 }
 
 fn revision_of(object: &Value) -> i64 {
@@ -140,10 +151,11 @@ async fn changes_are_listed_for_those_who_may_read_them(cluster: &Cluster, admin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
+async fn the_past_outlives_compaction_and_a_restart() {
     let mut cluster = Cluster::only_etcd().await;
     let client = start(&mut cluster, EncryptionProviders::default()).await;
-    client.create_named(SECRETS, "hush").await;
+    let secret = json!({"metadata": {"name": "hush"}, "stringData": {"password": "swordfish"}});
+    client.create(SECRETS, secret).await;
     set(&client, "changed", "alice", "1").await;
     set(&client, "deleted", "alice", "1").await;
     let then = set(&client, "same", "alice", "1").await;
@@ -173,9 +185,21 @@ async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     );
     let named = format!("{exact}&fieldSelector=metadata.name%3Ddeleted");
     assert_eq!(values(&client, &named).await, ["deleted=1"]);
+    let (_, secrets) = client.get(&format!("{SECRETS}?history=objects&{exact}")).await;
     assert_eq!(
-        client.get(&format!("{SECRETS}?history=objects&{exact}")).await.0,
-        410
+        secrets["items"][0]["data"]["password"], "c3dvcmRmaXNo",
+        "{secrets}"
+    );
+    assert!(!files_have(&cluster, "history", "c3dvcmRmaXNo"));
+    let described = format!("{SECRETS}?history=changes&fieldSelector=metadata.name%3Dhush");
+    assert_eq!(client.get(&described).await.0, 410);
+    assert!(
+        !client
+            .get("/history?name=hush")
+            .await
+            .1
+            .to_string()
+            .contains("c3dvcmRmaXNo")
     );
 
     let changes_of = |name: &str| format!("{MAPS}?history=changes&fieldSelector=metadata.name%3D{name}");
@@ -229,6 +253,57 @@ async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     let (_, found) = client.get(&format!("{MAPS}?history=moment")).await;
     assert!(found["oldest"]["revision"].as_i64() > Some(now), "{found}");
     assert_eq!(client.get(&changes_of("changed")).await.0, 410);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_removes_one_objects_values_also_from_a_server_that_was_away() {
+    const PASSWORD: &str = "Xq7#Zw2%Kj9!";
+    let mut cluster = Cluster::only_etcd().await;
+    let client = start(&mut cluster, EncryptionProviders::default()).await;
+    set(&client, "other", "alice", "1").await;
+    let then = set(&client, "leaked", "alice", PASSWORD).await;
+    set(&client, "leaked", "alice", "moved").await;
+    recorded(&client, set(&client, "other", "alice", "2").await).await;
+    assert!(files_have(&cluster, "history", PASSWORD));
+
+    cluster.servers.pop().expect("a server").stop().await;
+    let settings = settings(&cluster, "second");
+    cluster
+        .add_server_with(|server| server.with_history(settings))
+        .await;
+    let client = cluster.client();
+    recorded(&client, 0).await;
+    let erasure = "/history?resource=configmaps&namespace=default&name=leaked";
+    let stranger = cluster.client_to(0, Some(&cluster.issue("eve", "guests", Usage::Client)));
+    assert_eq!(stranger.delete(erasure).await.0, 403);
+    assert_eq!(
+        client.delete("/history?resource=configmaps&name=leaked").await.0,
+        400
+    );
+    assert_eq!(client.delete(erasure).await.0, 200);
+
+    let client = start(&mut cluster, EncryptionProviders::default()).await;
+    let now = set(&client, "leaked", "bob", "later").await;
+    recorded(&client, now).await;
+    assert!(!files_have(&cluster, "history", PASSWORD));
+    cluster
+        .etcd()
+        .etcdctl(&["put", "compact_rev_key", &now.to_string()]);
+    cluster.etcd().etcdctl(&["compaction", &now.to_string()]);
+    let exact = format!("resourceVersion={then}&resourceVersionMatch=Exact");
+    until("an ordinary list has expired", async || {
+        client.get(&format!("{MAPS}?{exact}")).await.0 == 410
+    })
+    .await;
+    assert_eq!(values(&client, &exact).await, ["other=1"]);
+    assert_eq!(listed(&client, "name=leaked").await.len(), 3);
+    let (_, found) = client
+        .get(&format!(
+            "{MAPS}?history=changes&fieldSelector=metadata.name%3Dleaked"
+        ))
+        .await;
+    assert_eq!(found["changes"].as_array().map(Vec::len), Some(1), "{found}");
+    assert_eq!(found["changes"][0]["fields"][0]["before"], "\"moved\"");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,27 @@ spec:
 const OAR: &str =
     "---\n{apiVersion: undo.example.com/v1, kind: Oar, metadata: {name: left}, spec: {length: 4}}";
 
+fn an_impersonated_leak_is_attributed_and_erased(world: &World) {
+    let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
+    let trireme = |line: &str| world.trireme(&Vec::from_iter(line.split(' ')));
+    kubectl("create configmap leak -n kube-public --from-literal=p=swordfish");
+    kubectl(
+        r#"patch configmap leak -n kube-public -p {"data":{"p":"none"}} --as=alice --as-group=system:masters"#,
+    );
+    let history = || trireme("history configmap/leak -n kube-public");
+    assert!(
+        history().contains("kubernetes-admin as alice") && history().contains("swordfish"),
+        "{}",
+        history()
+    );
+    trireme("history configmap/leak -n kube-public --erase --yes");
+    assert!(
+        history().contains("as alice") && !history().contains("swordfish"),
+        "{}",
+        history()
+    );
+}
+
 pub fn a_deleted_namespace_serves_again(world: &World) {
     let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
     let trireme = |line: &str| world.trireme(&Vec::from_iter(line.split(' ')));
@@ -25,6 +46,7 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
         let url = trireme("service web -n undo --url").trim().to_owned();
         assert!(wait(|| get(&url).is_ok()), "{url}: {:?}", get(&url));
     };
+    an_impersonated_leak_is_attributed_and_erased(world);
     world.apply(DEFINITION, &[]);
     kubectl("wait --for=condition=Established crd/oars.undo.example.com");
     world.apply(OAR, &["--server-side"]);

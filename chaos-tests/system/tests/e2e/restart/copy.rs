@@ -92,8 +92,7 @@ const POD: &str = r#"{restartPolicy: OnFailure, tolerations: [{operator: Exists,
 #[test]
 fn a_copy_runs_nothing_until_its_namespace_is_released() {
     let original = World::up("billing", 1);
-    let workloads = original.file("billing.yaml", &BILLING.replace("POD", POD));
-    original.kubectl(&["apply", "-f", &workloads]);
+    original.apply(&BILLING.replace("POD", POD), &[]);
     original.kubectl(&["wait", "pod/bare", "--for=condition=Ready", "--timeout=120s"]);
     let directory = tempfile::tempdir().expect("a directory");
     let [backup, key] =
@@ -112,7 +111,7 @@ fn a_copy_runs_nothing_until_its_namespace_is_released() {
     let binding = format!(
         r#"{{"apiVersion": "v1", "kind": "Binding", "metadata": {{"name": "bare"}}, "target": {{"name": "{node}"}}}}"#
     );
-    let binding = copy.file("binding.json", &binding);
+    let binding = copy.file("binding.json", &binding).to_string_lossy().into_owned();
     for words in [
         &["run", "pinned", "--image=trireme/hello:1", &pinned][..],
         &["create", "--validate=false", "-f", &binding],
@@ -124,8 +123,7 @@ fn a_copy_runs_nothing_until_its_namespace_is_released() {
         ],
         &["create", "job", "now", "--from=cronjob/billing"],
     ] {
-        let output = copy.kubectl_command(words).output().expect("kubectl");
-        let said = String::from_utf8_lossy(&output.stderr);
+        let said = copy.kubectl_refused(words);
         assert!(said.contains("the namespace is held"), "{words:?}: {said}");
     }
     // A new namespace has nothing of the original.
