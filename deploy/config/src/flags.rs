@@ -188,7 +188,21 @@ pub struct Server {
     pub scheduling: Scheduling,
     #[command(flatten)]
     #[serde(flatten)]
+    pub dedication: Dedication,
+    #[command(flatten)]
+    #[serde(flatten)]
     pub protection: Protection,
+}
+
+/// Whether the servers take ordinary pods.
+#[derive(Debug, Clone, Default, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Dedication {
+    /// Keep ordinary pods off the servers, with the taint `node-role.kubernetes.io/control-plane`. A server that has
+    /// volumes isn't tainted, because their pods can run nowhere else
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dedicated_servers: bool,
 }
 
 /// What a member does that has no data.

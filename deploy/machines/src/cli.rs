@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::flags::{
-    Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, ExternalStore, Location, Nat,
-    NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
+    Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, Dedication, ExternalStore,
+    Location, Nat, NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
 };
 use trireme_config::machine::{Directories, check_name, host_name};
 
@@ -203,6 +203,8 @@ pub struct Init {
     pub api: ApiSettings,
     #[command(flatten)]
     pub scheduling: Scheduling,
+    #[command(flatten)]
+    pub dedication: Dedication,
 }
 
 #[derive(Debug, Clone, Args)]

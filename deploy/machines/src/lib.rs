@@ -15,6 +15,7 @@ mod cluster_record;
 pub mod commands;
 pub mod convergence;
 pub mod daemon;
+mod dedication;
 pub mod desired;
 pub mod discovery;
 pub mod doctor;

@@ -3,10 +3,9 @@
 mod certificates;
 mod published;
 mod store;
-mod taints;
 
 use crate::backup::schedule;
-use crate::{cluster_record, convergence, images, records, revocation, rotation, topology};
+use crate::{cluster_record, convergence, dedication, images, records, revocation, rotation, topology};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +34,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
                 supervise(UNIT, || published::correct(&env, &server)),
                 supervise(UNIT, || cluster_record::keep(&env, &server)),
-                supervise(UNIT, || taints::apply(client)),
+                supervise(UNIT, || dedication::keep(client, &server)),
                 supervise(UNIT, || schedule::follow(client, &server)),
                 supervise(UNIT, || images::spread::run(&env, &server)),
             );

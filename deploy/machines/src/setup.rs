@@ -32,8 +32,6 @@ use trireme_host::steps::Steps;
 /// The message for a node that has no certificate yet.
 pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token may have expired, or a server has its name; see `kubectl get csr`";
 
-/// Annotation that marks a server's node to be tainted once a worker is ready.
-pub const PENDING: &str = "trireme.io/taint-when-workers-join";
 /// Readiness timeout. It allows for a first start on a slow, busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// A wait says what holds it up once the cause has lasted this long.
@@ -333,9 +331,9 @@ pub(crate) fn as_node_at(
     api::client(env, servers, &ca_pem, Credentials::Certificate(identity)).map(Some)
 }
 
-/// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node already has the
-/// label, so that an administrator's later changes to the node are kept.
-pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
+/// Adds the control plane label, which agents aren't allowed to set, and before it the taint of a dedicated server.
+pub async fn mark_server(client: &kube::Client, node: &str, is_dedicated: bool) -> anyhow::Result<()> {
+    crate::dedication::apply(client, node, is_dedicated).await?;
     let nodes: Api<Node> = Api::all(client.clone());
     if api::with_retries(|| nodes.get(node))
         .await?
@@ -344,7 +342,7 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
     {
         return Ok(());
     }
-    let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}, "annotations": {PENDING: "true"}}});
+    let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}}});
     api::with_retries(|| async {
         nodes
             .patch(node, &PatchParams::default(), &Patch::Merge(&patch))

@@ -84,7 +84,7 @@ pub(super) const HEADINGS: &[Heading] = &[
         "audit-*", "history-*", "tracing-config-file",
     ] },
     Heading { title: "Control plane", commands: MACHINES, flags: &[
-        "disable", "memory-budget", "scheduler-config", "unscheduled-pod-threshold", "api-faults",
+        "dedicated-servers", "disable", "memory-budget", "scheduler-config", "unscheduled-pod-threshold", "api-faults",
     ] },
     Heading { title: "Node heartbeats and failures", commands: MACHINES, flags: &[
         "node-lease-duration-seconds", "node-status-update-frequency", "node-monitor-*",

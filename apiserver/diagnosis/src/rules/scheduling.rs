@@ -141,6 +141,10 @@ fn refused(context: &Context<'_>, pod: &Value, message: &str) -> Finding {
         remedy = "If it is meant for the tainted nodes, add a toleration. Otherwise, label a node to match, or correct \
                   nodeSelector and nodeAffinity.";
     }
+    if cause.contains("its volume is on a node") && has("{node-role.kubernetes.io/control-plane") {
+        remedy = "If the volume is on a server, add a toleration to the pod, or let that server take pods: \
+                  `kubectl taint node SERVER node-role.kubernetes.io/control-plane-`.";
+    }
     let mut finding = placement::examine(context, pod, reasons)
         .or_else(|| placement::ill_node(context, pod, reasons, &cause))
         .unwrap_or_else(|| Finding::failing(RULE, &cause, remedy))

@@ -142,6 +142,11 @@ a node affinity:
     spec: {nodeName: "", nodeSelector: {disk: ssd}, affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [a, b]}]}]}}}}
     status: {conditions: [{type: PodScheduled, status: "False", message: "didn't match Pod's node affinity/selector"}]}
   problems: ["nodeSelector is disk=ssd; Its nodeAffinity requires zone In (a, b) Label a node"]
+a volume on a tainted server:
+  Pod web-1:
+    spec: {nodeName: ""}
+    status: {conditions: [{type: PodScheduled, status: "False", message: "1 node(s) didn't match PersistentVolume's node affinity, 1 node(s) had untolerated taint {node-role.kubernetes.io/control-plane: }"}]}
+  problems: ["kubectl taint node SERVER node-role.kubernetes.io/control-plane-"]
 a selector and a taint:
   Pod web-1:
     spec: {nodeName: ""}

@@ -92,6 +92,48 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     restored.kubectl(&["wait", "pod/fresh", "--for=condition=Ready", "--timeout=120s"]);
 }
 
+#[test]
+fn the_first_node_strands_no_volume_and_neither_does_the_setting() {
+    let world = World::topology("worker", "all-in-one", &[]);
+    world.apply(
+        "---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
+ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
+ template: {metadata: {labels: {app: db}}, spec: {terminationGracePeriodSeconds: 1,
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}],
+  containers: [{name: c, image: 'trireme/hello:1', volumeMounts: [{name: data, mountPath: /data}]}]}}}}",
+        &[],
+    );
+    let restarts = || {
+        world.kubectl(&["rollout", "restart", "statefulset/db"]);
+        world.kubectl(&["rollout", "status", "statefulset/db", "--timeout=120s"]);
+    };
+    let taints = ["get", "nodes", "-o=jsonpath={..taints[*].key}"];
+    let dedicate = |is_on: bool| {
+        let file =
+            format!("{{apiVersion: trireme.io/v1, kind: Cluster, servers: {{dedicated-servers: {is_on}}}}}");
+        world.trireme(&[
+            "apply",
+            "--yes",
+            "-f",
+            &world.file("cluster.yaml", &file).to_string_lossy(),
+        ]);
+    };
+    world.kubectl(&["rollout", "status", "statefulset/db", "--timeout=120s"]);
+    world.trireme(&["node", "add"]);
+    restarts();
+    dedicate(true);
+    restarts();
+    assert!(!world.kubectl(&taints).contains("control-plane"));
+
+    world.kubectl(&["delete", "statefulset/db", "pvc/data"]);
+    world.kubectl_until(&taints, |keys| keys.contains("control-plane"));
+    dedicate(false);
+    world.kubectl_until(&taints, |keys| !keys.contains("control-plane"));
+}
+
 fn a_server_is_deleted_unless_it_is_needed(world: &World) {
     let refusal = |name| world.trireme_refused(&["node", "delete", name]);
     assert!(refusal("server-1").contains("is the first server"));

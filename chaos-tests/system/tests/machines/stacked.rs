@@ -8,7 +8,7 @@ use test_harness::{Disk, Machine, wait};
 fn five_commands_make_a_cluster_that_survives_its_machines() {
     let lan = lan();
     let began = Instant::now();
-    let mut machines = five_machines(&lan, "");
+    let mut machines = five_machines(&lan, "--dedicated-servers");
     tell("five machines are ready after", began);
     machines[0].kubectl("create deployment hello --image=trireme/hello:1 --replicas=2");
     first_answer(&machines[0], "hello");

@@ -89,6 +89,7 @@ pub const TABLE: &[Setting] = &[
 
     // The control plane
     row("disable", Servers, Kept, Backup, Backup, Same, Any),
+    row("dedicated-servers", Servers, Free, Backup, Dropped, Same, Any),
     row("api-faults", Servers, Free, Backup, Backup, Same, Any),
     row("scheduler-config", Servers, Guarded, Backup, Backup, Same, Any),
     row("unscheduled-pod-threshold", Servers, Free, Backup, Backup, Same, Usually(&Number(10.0, 1e9))),

@@ -108,6 +108,10 @@ pub fn machine_args(profile: &Profile, machine: &Machine, start: Start<'_>) -> V
     if profile.api_faults && is_first && !matches!(start, Start::Bootstrap(Some(_))) {
         args.word("--api-faults");
     }
+    // A cluster that is created with nodes keeps its servers free of pods. A later node changes nothing.
+    if matches!(start, Start::Bootstrap(None)) && profile.topology.is_some() && !profile.nodes.is_empty() {
+        args.word("--dedicated-servers");
+    }
     if profile.upstream_timings {
         let of_server = UPSTREAM_SERVER_TIMINGS.iter().filter(|_| is_first);
         let of_node = UPSTREAM_NODE_TIMINGS.iter().filter(|_| machine.has_runtime());

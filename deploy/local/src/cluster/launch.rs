@@ -29,7 +29,7 @@ use trireme_machines::cli::{LOCAL_CLUSTER, NO_TOKENS};
 use trireme_machines::integrity;
 use trireme_machines::overview::Overview;
 use trireme_machines::permissions::publish_cluster_info;
-use trireme_machines::setup::{CONTROL_PLANE, PENDING};
+use trireme_machines::setup::CONTROL_PLANE;
 use trireme_machines::topology::{self, StoreKind};
 
 /// The name of the load balancer process that listens on the API endpoint.
@@ -171,16 +171,13 @@ impl Cluster {
         }
         self.join(&joining(Role::Node)).await?;
         self.wait_for_nodes(steps, &client, outage).await?;
-        // Wait until the servers have the control-plane taint.
-        // Otherwise the user's first pods could be scheduled to them.
+        // A dedicated server must have its taint before the user's first pods come.
         if first.has_runtime()
             && !new.is_empty()
             && self.profile.nodes.iter().any(|node| self.has_network(node))
         {
             let tainting = self.wait_for_taints(&client, &new);
-            steps
-                .step("reserving the servers for the control plane", tainting)
-                .await?;
+            steps.step("labelling the servers", tainting).await?;
         }
         Ok(())
     }
@@ -211,19 +208,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the control-plane taint has been applied to each server. This checks that the pending
-    /// annotation is gone, because an administrator may have removed the taint and the label since.
+    /// Waits until each new server has the control-plane label, which comes after its taint.
     async fn wait_for_taints(&self, client: &kube::Client, new: &[&Machine]) -> anyhow::Result<()> {
         let nodes: kube::Api<Node> = kube::Api::all(client.clone());
-        for server in &self.profile.servers {
-            let is_done = |node: &Node| {
-                let is_marked = node.labels().contains_key(CONTROL_PLANE) || !new.contains(&server);
-                is_marked && !node.annotations().contains_key(PENDING)
-            };
+        for server in new.iter().filter(|machine| machine.role == Role::Server) {
             api::wait_for(START_TIMEOUT, || async {
                 Ok(match api::bounded(nodes.get(&server.name)).await {
-                    Ok(node) if is_done(&node) => Ok(()),
-                    Ok(_) => Err(format!("{} has no taint", server.name)),
+                    Ok(node) if node.labels().contains_key(CONTROL_PLANE) => Ok(()),
+                    Ok(_) => Err(format!("{} isn't labelled yet", server.name)),
                     Err(error) => Err(explain(&error)),
                 })
             })

@@ -199,6 +199,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
             None => options.api.clone(),
         },
         scheduling: options.scheduling.clone(),
+        dedication: options.dedication.clone(),
         protection: (options.protection.0.clone()).or_hardened(machine.runtime.containers.hardened),
     })
 }
@@ -383,7 +384,7 @@ async fn get_ready(
     if directories.config(Part::Agent).exists() {
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
-        setup::mark_server(&client, &agent.name)
+        setup::mark_server(&client, &agent.name, server.dedication.dedicated_servers)
             .await
             .context("failed to label the node")?;
     }

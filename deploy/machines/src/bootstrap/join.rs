@@ -521,9 +521,13 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         // The heartbeat may have been that of a machine that has joined under this name at the same time.
         duplicate_name::refuse_at_start(env, &agent).await?;
         if let Some(client) = &admin {
-            setup::mark_server(client, &agent.name)
-                .await
-                .context("failed to label the node")?;
+            setup::mark_server(
+                client,
+                &agent.name,
+                directories.server()?.dedication.dedicated_servers,
+            )
+            .await
+            .context("failed to label the node")?;
         }
         if call_back::is_unreachable(env, &agent).await {
             steps.finish("ready, but the servers can't connect to this node");

@@ -47,8 +47,8 @@ pub enum Command {
     /// on this server. An upgrade that `trireme apply` had begun doesn't continue.
     ///
     /// In a copy, the PVs of other provisioners get the policy `Retain`, so no driver deletes the original's
-    /// disks. On a machine that has the original's volumes, a copy needs `--no-node`. To run its workloads on
-    /// a tainted server, remove the taint `node-role.kubernetes.io/control-plane`.
+    /// disks. On a machine that has the original's volumes, a copy needs `--no-node`. It runs no
+    /// restored workload until `trireme release`.
     Restore(Box<Restore>),
     /// Migrate from kubeadm: make this machine the first server, with the cluster's etcd data and PKI.
     ///
