@@ -646,7 +646,7 @@ fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
 pub async fn stop(name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock_existing(name)?;
-    Cluster::open(name)?.shut_down(None).await
+    Cluster::open(name)?.shut_down().await
 }
 
 /// Stops the cluster and removes all of its state, its kubeconfig context included.

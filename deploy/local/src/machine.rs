@@ -1,28 +1,32 @@
-//! Gives each node of a local cluster its own host name, `/etc/resolv.conf`, kubelet and CNI
-//! directories, and mounts.
+//! Gives each node of a local cluster its own host name, files and mounts.
 //!
 //! - Each node has a mount and a UTS namespace in addition to its network namespace.
 //!   Bind-mounted files keep them alive, so that a restarted agent finds the mounts that its containers use.
 //! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
+//!   That is the node's root directory. In a cluster that an earlier release has created, only [`DIRECTORIES`]
+//!   are there, and the nodes' other data is among the host's files.
 //! - The nodes of a copy see empty directories in place of other clusters' persistent volumes.
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 //! - A node shares the entries that the host's `/etc` had at its start. A new entry directly in `/etc` isn't
 //!   shared: the host's appears at the cluster's next start, and the node's is lost then.
 
+mod root;
 mod view;
 
+pub use root::OWN_TMP;
 pub use view::{Stat, View};
 
 use crate::profile::{Machine, Profile};
 use anyhow::Context as _;
 use nodeagent_server::private_directory;
+use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use trireme_host::command::run;
 use trireme_host::{files, process};
 
-/// The directories that are private to each node: those of `trireme`, the kubelet and CNI plugins.
+/// The directories that every node has to itself: those of `trireme`, the kubelet and CNI plugins.
 pub const DIRECTORIES: &[&str] = &[
     "/etc/trireme",
     "/var/lib/trireme-agent",
@@ -44,17 +48,18 @@ const RUN: &str = "/run/trireme-agent";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The `f_type` of a file that pins a namespace (statfs(2), `NSFS_MAGIC`).
 const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
-/// The script that runs in the new namespaces. Its arguments are the host name, then the source and target of
-/// each bind mount. It unmounts `/run/netns`, because copies of those mounts would keep other nodes' network
-/// namespaces alive. The directories in `/run` hold the namespaces of pods and the sockets of add-ons. In a
-/// user namespace, only the system call sets the host name.
-const SET_UP: &str = "\
-    echo \"$1\" > /proc/sys/kernel/hostname || hostname \"$1\"; shift\n\
-    mount --make-rshared /\n\
-    umount --lazy --quiet /run/netns || true\n\
-    for name in netns calico cilium flannel istio-cni nri ztunnel; do\n\
-    mkdir -p /run/$name; mount -t tmpfs -o mode=755 tmpfs /run/$name; done\n\
-    while [ $# -gt 0 ]; do mount --rbind \"$1\" \"$2\"; shift 2; done";
+/// In a user namespace, only the system call sets the host name.
+const SET_HOST_NAME: &str = "echo \"$0\" > /proc/sys/kernel/hostname || hostname \"$0\"";
+/// The directories in `/run` with the namespaces of pods and the sockets of add-ons.
+const OF_RUN: [&str; 7] = [
+    "netns",
+    "calico",
+    "cilium",
+    "flannel",
+    "istio-cni",
+    "nri",
+    "ztunnel",
+];
 
 /// Creates the node's mount and UTS namespaces unless they exist.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
@@ -83,35 +88,48 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
         let hidden = profile.volumes_of_others()?.into_iter();
         binds.extend(hidden.map(|target| (own(&directory, &target.to_string_lossy()), target)));
     }
-    for (source, target) in &binds {
-        for directory in [source, target] {
-            std::fs::create_dir_all(directory)
-                .with_context(|| format!("failed to create {}", directory.display()))?;
-        }
+    for (source, _) in &binds {
+        std::fs::create_dir_all(source).with_context(|| format!("failed to create {}", source.display()))?;
     }
     let mounts = format!("--mount={}", files.mounts.display());
     let host_name = format!("--uts={}", files.host_name.display());
-    let mut args = vec![
-        &*mounts,
+    let root = profile.has_own_files.then(|| own(&directory, "/"));
+    let set_up = || set_up(root.as_deref(), &binds, &resolv_conf(profile));
+    unshare(&[
+        &mounts,
         &host_name,
         "--propagation",
         "slave",
         "sh",
         "-ec",
-        SET_UP,
-        "sh",
+        SET_HOST_NAME,
         &node.name,
-    ];
-    let binds: Vec<String> = binds
-        .iter()
-        .flat_map(|(source, target)| [source, target].map(|path| path.to_string_lossy().into_owned()))
-        .collect();
-    args.extend(binds.iter().map(String::as_str));
-    let link = |()| private_directory::link_in(&files.mounts, Path::new(RESOLV_CONF), &resolv_conf(profile));
-    unshare(&args)
-        .and_then(link)
-        .or_else(|error| files.remove().and(Err(error)))
-        .with_context(|| format!("failed to open the namespaces of {}", node.name))
+    ])
+    .and_then(|()| private_directory::within(&files.mounts, set_up))
+    .or_else(|error| files.remove().and(Err(error)))
+    .with_context(|| format!("failed to open the namespaces of {}", node.name))
+}
+
+/// Makes a node's mounts, inside of its new namespace. `binds` has the source and the target of each bind mount.
+fn set_up(root: Option<&Path>, binds: &[(PathBuf, PathBuf)], resolv_conf: &Path) -> anyhow::Result<()> {
+    if let Some(root) = root {
+        root::enter(root)?;
+    }
+    mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)?;
+    // Copies of these mounts would keep other nodes' network namespaces alive. There may be none.
+    let _ = unmount("/run/netns", UnmountFlags::DETACH);
+    for directory in OF_RUN.map(|name| Path::new("/run").join(name)) {
+        std::fs::create_dir_all(&directory)?;
+        mount("tmpfs", &directory, "tmpfs", MountFlags::empty(), c"mode=755")?;
+    }
+    let is_own =
+        |entry: &Path| entry == RESOLV_CONF || binds.iter().any(|(_, target)| target.starts_with(entry));
+    private_directory::cover(Path::new("/etc"), ".host", |entry| !is_own(entry))?;
+    std::os::unix::fs::symlink(resolv_conf, RESOLV_CONF)?;
+    for (source, target) in binds {
+        private_directory::attach(&private_directory::tree(source)?, target)?;
+    }
+    Ok(())
 }
 
 /// The file that the nodes see as `/etc/resolv.conf`. The cluster's resolver writes it.

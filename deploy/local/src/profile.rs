@@ -51,7 +51,9 @@ const PLACED: u32 = 3;
 const SIMULATING: u32 = 4;
 /// The format version of profiles with API faults, upstream's timings, volume disks or a size for their nodes.
 /// Earlier releases would drop them.
-const FORMAT: u32 = 5;
+const TUNED: u32 = 5;
+/// The format version of profiles whose nodes have their own files. Earlier releases would start them without those.
+const FORMAT: u32 = 6;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
 
@@ -113,6 +115,9 @@ pub struct Profile {
     /// The cluster was restored from a backup, whose PVs may name the directories of another local cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
+    /// Whether each node has a root directory of its own. Earlier releases gave nodes the host's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_files: bool,
 }
 
 /// How API servers and store members are distributed over machines.
@@ -229,6 +234,7 @@ impl Profile {
             api_faults: false,
             upstream_timings: false,
             is_copy: false,
+            has_own_files: true,
             node_size: Size::default(),
         };
         files::private_directory(&profile.directory())?;
@@ -249,6 +255,9 @@ impl Profile {
             || self.volume_disk_mib.is_some()
             || !self.node_size.is_unlimited()
         {
+            stored.version = TUNED;
+        }
+        if self.has_own_files {
             stored.version = FORMAT;
         }
         Ok(state::file(&self.name).save(&stored)?)
@@ -362,6 +371,7 @@ mod tests {
             api_faults: false,
             upstream_timings: false,
             is_copy: false,
+            has_own_files: true,
             node_size: Size::default(),
         }
     }

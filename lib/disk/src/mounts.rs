@@ -163,7 +163,7 @@ fn resolved(path: &Path) -> PathBuf {
 }
 
 fn table() -> io::Result<Vec<u8>> {
-    std::fs::read("/proc/self/mountinfo")
+    std::fs::read("/proc/thread-self/mountinfo")
         .map_err(|error| io::Error::other(format!("failed to read the table of mounts: {error}")))
 }
 

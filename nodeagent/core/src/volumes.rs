@@ -137,6 +137,12 @@ pub enum VolumeError {
     MappedFilesystem(String),
     #[error("medium: HugePages can't be used if container requests multiple huge page sizes")]
     SeveralPageSizes,
+    #[error("unknown storage medium {0:?}")]
+    UnknownMedium(String),
+    #[error("mount options are not supported for this volume type")]
+    HostPathOptions,
+    #[error("the volume has mounts inside, to which its mountOptions and readOnly wouldn't apply")]
+    OptionsForInnerMounts,
     #[error("medium {0}: hugePages storage requested, but there is no resource request for huge pages")]
     NoHugePages(String),
     #[error("{0}")]

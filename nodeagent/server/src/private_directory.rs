@@ -13,21 +13,18 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::{fs, io, thread};
 
-/// Makes `path` a link to `target`, only in the mount namespace that the file `namespace` pins.
-pub fn link_in(namespace: &Path, path: &Path, target: &Path) -> anyhow::Result<()> {
+/// Runs `work` on a thread that is in the mount namespace which the file `namespace` pins.
+pub fn within(namespace: &Path, work: impl FnOnce() -> anyhow::Result<()> + Send) -> anyhow::Result<()> {
     let inside = || {
         let namespace = fs::File::open(namespace)?;
         // It is deprecated because of the flag `FILES`.
         #[allow(deprecated)]
         rustix::thread::unshare(UnshareFlags::FS)?;
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
-        let directory = path.parent().context("the path has no parent directory")?;
-        cover(directory, ".host", |entry| entry != path)?;
-        anyhow::Ok(symlink(target, path)?)
+        work()
     };
     let ended = thread::scope(|scope| scope.spawn(inside).join());
-    let linked = ended.map_err(|_| anyhow!("a thread has panicked"))?;
-    linked.with_context(|| format!("failed to replace {}", path.display()))
+    ended.map_err(|_| anyhow!("a thread has panicked"))?
 }
 
 /// Replaces a directory by a writable one that has the entries which `keeps` accepts. The machine's version
@@ -66,10 +63,10 @@ pub fn tree(directory: &Path) -> anyhow::Result<OwnedFd> {
         .with_context(|| format!("failed to copy the mounts of {}", directory.display()))
 }
 
-/// Creates the directory `target`, and mounts a [`tree`] there.
+/// Creates the directory `target` unless it exists, and mounts a [`tree`] there.
 pub fn attach(tree: &OwnedFd, target: &Path) -> anyhow::Result<()> {
     let attempt = || {
-        fs::create_dir(target)?;
+        fs::create_dir_all(target)?;
         io::Result::Ok(move_mount(
             tree,
             "",

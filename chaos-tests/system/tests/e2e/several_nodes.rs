@@ -1,5 +1,6 @@
 //! Three nodes: pods reach each other without translation, and a deleted node's pods are replaced.
 
+mod files;
 mod minikube;
 mod simulated;
 
@@ -54,6 +55,7 @@ fn pods_of_three_nodes_are_one_network_and_survive_a_dead_node() {
     }
 
     minikube::services_are_listed(&world, &port);
+    files::each_node_has_its_own(&world);
     minikube::files_are_copied(&world);
     minikube::images_are_removed(&world);
     minikube::a_node_stops_and_starts(&world);

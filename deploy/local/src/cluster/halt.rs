@@ -22,12 +22,11 @@ const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine.
-    /// `max_seconds` limits the pods' grace periods.
-    pub(super) async fn shut_down(&self, max_seconds: Option<u32>) -> anyhow::Result<()> {
+    pub(super) async fn shut_down(&self) -> anyhow::Result<()> {
         let notices = self
             .profile
             .with_runtime()
-            .map(|node| self.announce_shutdown(node, max_seconds));
+            .map(|node| self.announce_shutdown(node, None));
         let _notices = notices.collect::<anyhow::Result<Vec<_>>>()?;
         self.halt().await
     }

@@ -258,6 +258,9 @@ impl Cluster {
         environment.push((trireme_roles::clock::SHIFT_FILE, clock.display().to_string()));
         let data = profile.agent_data(machine);
         environment.push((nodeagent_server::DATA_ON_HOST, data.display().to_string()));
+        if profile.has_own_files {
+            environment.push((nodeagent_server::OWN_TMP, machine::OWN_TMP.to_owned()));
+        }
         let audit = profile.logs().join(format!("{}-audit", machine.name));
         environment.push((LOCAL_AUDIT_DIRECTORY, audit.display().to_string()));
         // A token is never an argument, because any user can read those.

@@ -9,10 +9,6 @@ use anyhow::{Context as _, ensure};
 use std::fs::File;
 use std::path::Path;
 
-/// The grace period of pods before a snapshot. What a killed container has written is in the
-/// snapshot all the same.
-const GRACE_SECONDS: u32 = 2;
-
 impl Subject for Cluster {
     fn snapshot_store(&self) -> SnapshotStore {
         profile::snapshots(&self.profile.name)
@@ -40,7 +36,7 @@ impl Subject for Cluster {
     }
 
     async fn rest(&self) -> anyhow::Result<()> {
-        self.shut_down(Some(GRACE_SECONDS)).await?;
+        self.shut_down().await?;
         self.unmount_disks()
     }
 

@@ -10,7 +10,9 @@ use crate::cluster::Cluster;
 use crate::machine::{self, Stat, View};
 use crate::profile::Profile;
 use anyhow::{Context as _, bail, ensure};
+use nodeagent_server::private_directory;
 use rustix::fs::{FlockOperation, flock};
+use rustix::mount::{MountPropagationFlags, mount_change};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -29,7 +31,7 @@ const RESERVED: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/lib/trireme"
 const NEEDED: [&str; 6] = ["/bin", "/etc", "/lib", "/sbin", "/tmp", "/usr/local/bin"];
 
 /// # Errors
-/// When the source isn't a directory that the nodes see, or the target can't be used.
+/// When the source isn't a directory, or the target can't be used.
 pub async fn mount(options: &Mount) -> anyhow::Result<()> {
     let (source, target) = split(&options.directories)?;
     let source = source
@@ -190,25 +192,28 @@ impl Mounts {
     }
 
     fn bind(&self, node: &View) -> anyhow::Result<()> {
-        // A command that was killed has left its mount. This one takes it over.
-        if self.is_mounted(node)? {
+        // A command that was killed has left its mount. This one takes it over. A node's read-only view of the
+        // source itself is covered.
+        if self.source != self.target && self.is_mounted(node)? {
             return Ok(());
         }
-        // A node doesn't see new entries of this machine's `/etc`.
-        ensure!(
-            self.target.starts_with("/etc") || node.stat(&self.target)? == View::Host.stat(&self.target)?,
-            "something else is mounted at {}; `trireme stop` ends all mounts",
-            self.target.display()
-        );
-        ensure!(
-            node.stat(&self.source)? == Some(self.directory),
-            "the node doesn't see {}; if its file system is newer than the node, run `trireme stop` and `trireme start`",
-            self.source.display()
-        );
-        let paths = [self.source.as_os_str(), self.target.as_os_str()];
-        let script = "mkdir -p \"$1\"; mount --bind \"$0\" \"$1\"";
-        node.script(script, &paths, Stdio::null(), Stdio::null())
-            .map(drop)
+        let View::Node(namespace) = node else {
+            bail!("only nodes take mounts");
+        };
+        // A node shows some of this machine's directories through mounts, which a further one may cover.
+        let shows_host = node.stat(&self.target)? == View::Host.stat(&self.target)?;
+        let source = private_directory::tree(&self.source)?;
+        private_directory::within(namespace, || {
+            ensure!(
+                shows_host || !disk::mounts::below(&self.target)?.contains(&self.target),
+                "something else is mounted at {}; `trireme stop` ends all mounts",
+                self.target.display()
+            );
+            private_directory::attach(&source, &self.target)?;
+            // What pods mount in it must not reach this machine.
+            let following = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
+            Ok(mount_change(&self.target, following)?)
+        })
     }
 
     fn is_mounted(&self, node: &View) -> anyhow::Result<bool> {
@@ -216,8 +221,9 @@ impl Mounts {
     }
 
     fn unbind(&self, node: &View) -> anyhow::Result<()> {
-        // Nothing was mounted if this machine has the source at the target too.
-        if node.exists() && self.is_mounted(node)? && !self.is_mounted(&View::Host)? {
+        // Nothing was mounted if this machine has mounted the source at the target too.
+        let is_of_host = self.source != self.target && self.is_mounted(&View::Host)?;
+        if node.exists() && self.is_mounted(node)? && !is_of_host {
             node.script(
                 "umount --lazy \"$0\"",
                 &[self.target.as_os_str()],

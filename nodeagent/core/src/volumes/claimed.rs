@@ -28,13 +28,7 @@ pub struct ClaimedVolume {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PersistentSource {
-    HostPath {
-        path: String,
-        kind: String,
-        /// The kubelet refuses mount options here.
-        /// Earlier releases ignored them, so they only cause a warning.
-        has_options: bool,
-    },
+    HostPath { path: String, kind: String },
     Local(LocalVolume),
     Nfs(NfsShare),
     Csi(Box<CsiVolume>),
@@ -133,10 +127,12 @@ fn source(
         .host_path
         .as_ref()
         .ok_or_else(|| unsupported::persistent(spec))?;
+    if !options.is_empty() {
+        return Err(VolumeError::HostPathOptions);
+    }
     Ok(PersistentSource::HostPath {
         path: host.path.clone(),
         kind: host.type_.as_deref().unwrap_or("DirectoryOrCreate").to_owned(),
-        has_options: !options.is_empty(),
     })
 }
 

@@ -18,22 +18,16 @@ pub enum Medium {
     },
 }
 
-impl Medium {
-    /// The kubelet refuses an unknown name, but earlier releases took it for the disk.
-    pub fn is_disk(name: &str) -> bool {
-        !matches!(name, "Memory" | "HugePages") && !name.starts_with("HugePages-")
-    }
-}
-
 pub(super) fn medium(
     model: &PodModel,
     source: &EmptyDirVolumeSource,
     sources: &EnvironmentSources,
 ) -> Result<Medium, VolumeError> {
     match source.medium.as_deref().unwrap_or_default() {
-        medium if Medium::is_disk(medium) => Ok(Medium::Disk),
+        "" => Ok(Medium::Disk),
         "Memory" => Ok(memory(model, source.size_limit.as_ref(), sources)),
-        medium => huge_pages(model, medium),
+        medium if medium == "HugePages" || medium.starts_with("HugePages-") => huge_pages(model, medium),
+        medium => Err(VolumeError::UnknownMedium(medium.to_owned())),
     }
 }
 

@@ -22,6 +22,7 @@ mod device_maps;
 mod error;
 mod files;
 mod freshness;
+mod host_path;
 mod local;
 mod maintenance;
 pub mod provisioned;
@@ -358,21 +359,9 @@ async fn set_up(
     let dir = || PodDirectory::create(context, &model.uid);
     match volume_plan(model, volume, &sources)? {
         VolumePlan::EmptyDir(medium) => {
-            let stated = volume
-                .empty_dir
-                .as_ref()
-                .and_then(|empty| empty.medium.as_deref());
-            if let Some(unknown) = stated.filter(|stated| medium == Medium::Disk && !stated.is_empty()) {
-                let text = format!("The volume {name} has the unknown medium {unknown:?}, so it is on disk.");
-                context.warn(model, None, "UnknownMedium", &text);
-            }
             make_empty_dir(context, &dir().await?, name, EmptyDirOptions { medium, group }).await
         }
-        VolumePlan::HostPath { path, kind } => {
-            let path = PathBuf::from(path);
-            context.host.check_host_path(&path, &kind).await?;
-            Ok(mounted_at(&path, false))
-        }
+        VolumePlan::HostPath { path, kind } => host_path::set_up(context, &path, &kind).await,
         VolumePlan::Files {
             files,
             tokens: wanted,

@@ -177,21 +177,25 @@ async fn a_node_without_its_own_kubelet_directory_keeps_a_pods_files_with_its_da
 }
 
 #[tokio::test]
-async fn fields_that_earlier_releases_ignored_only_cause_warnings() {
+async fn a_pod_waits_rather_than_run_without_its_mount_options_or_its_medium() {
     let mut world = World::new().await;
     let _agent = world.start();
     let [claimed] = claim(
         &world,
         json!({"hostPath": {"path": "/data"}, "mountOptions": ["hard"]}),
     );
+    pod(&world, "p", &[claimed]);
     pod(
         &world,
-        "p",
-        &[claimed, json!({"name": "e", "emptyDir": {"medium": "ssd"}})],
+        "q",
+        &[json!({"name": "e", "emptyDir": {"medium": "memory"}})],
     );
-    assert_eq!(runs(&world, "p").await[0], Path::new("/data"));
-    world.warning("UnsupportedMountOption", "pv").await;
-    world.warning("UnknownMedium", "ssd").await;
+    world
+        .warning("FailedMount", "mount options are not supported")
+        .await;
+    world
+        .warning("FailedMount", "unknown storage medium \"memory\"")
+        .await;
 }
 
 #[tokio::test]

@@ -124,18 +124,7 @@ async fn mount(
             return local::set_up(context, model, dir, volume, source).await;
         }
         PersistentSource::HostPath { path, .. } if volume.is_block => (path, "BlockDevice"),
-        PersistentSource::HostPath {
-            path,
-            kind,
-            has_options,
-        } => {
-            if *has_options {
-                let text = format!(
-                    "The volume {} is a hostPath, so its mountOptions don't apply.",
-                    volume.name
-                );
-                context.warn(model, None, "UnsupportedMountOption", &text);
-            }
+        PersistentSource::HostPath { path, kind } => {
             if provisioned::make(context, model, Path::new(path), &bound.metadata).await? && !volume.read_only
             {
                 local::apply_fs_group(context, model, volume, Path::new(path)).await?;
@@ -143,6 +132,5 @@ async fn mount(
             (path, kind.as_str())
         }
     };
-    context.host.check_host_path(Path::new(path), kind).await?;
-    Ok(mounted_at(Path::new(path), false))
+    super::host_path::set_up(context, path, kind).await
 }

@@ -4,7 +4,7 @@
 
 use super::{MountError, Step, mounted_at, ownership, provisioned, sharing};
 use crate::pod::directory::{self, PodDirectory};
-use nodeagent_core::{ClaimedVolume, LocalVolume, MountedVolume, PodModel};
+use nodeagent_core::{ClaimedVolume, LocalVolume, MountedVolume, PodModel, VolumeError};
 use nodeagent_server_runtime::context::Context;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,8 +42,11 @@ pub(super) async fn set_up(
     // A bind mount would show empty directories in place of data that earlier releases have shown.
     // So the runtime gets the directory itself.
     if !is_device && host.has_inner_mounts(&source).await? {
+        if !options.is_empty() {
+            return Err(VolumeError::OptionsForInnerMounts.into());
+        }
         let mut text = format!(
-            "The volume {} has mounts inside {}, so its mountOptions don't apply, and backup programs don't find it.",
+            "The volume {} has mounts inside {}, so backup programs don't find it.",
             volume.name, local.path
         );
         if context.host_facts.has_se_linux && !provisioned::is_provisioned(context, &source) {

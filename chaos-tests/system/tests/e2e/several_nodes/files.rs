@@ -1,0 +1,74 @@
+//! What the nodes of a local cluster share with each other and with their host.
+
+use crate::world::World;
+use serde_json::json;
+use std::fs;
+use std::path::Path;
+
+pub fn each_node_has_its_own(world: &World) {
+    let name = &world.profile;
+    let of_host = Path::new("/var/lib").join(format!("{name}-mysql"));
+    fs::create_dir(&of_host).expect("a directory");
+    fs::write(of_host.join("member"), "host").expect("a file");
+    let of_user = tempfile::tempdir().expect("a directory");
+    let own = [
+        "/var/lib/N-db",
+        "/N-data",
+        "/mnt/N",
+        "/opt/N",
+        "/run/N",
+        "/etc/N",
+        "/tmp/N/deep",
+    ]
+    .map(|path| path.replace('N', name));
+    let others = [&of_host, of_user.path()].map(|path| path.to_string_lossy().into_owned());
+    let paths = Vec::from_iter(own.iter().chain(&others).enumerate());
+    let volume = |(index, path): &(usize, &String)| json!({"name": format!("v{index}"), "hostPath": {"path": path, "type": "DirectoryOrCreate"}});
+    let mount = |(index, _): &(usize, &String)| json!({"name": format!("v{index}"), "mountPath": format!("/v/{index}")});
+    let template = json!({"metadata": {"labels": {"app": "files"}}, "spec": {"terminationGracePeriodSeconds": 1,
+        "volumes": Vec::from_iter(paths.iter().map(volume)),
+        "containers": [{"name": "c", "image": "trireme/hello:1", "volumeMounts": Vec::from_iter(paths.iter().map(mount))}]}});
+    let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "files"},
+        "spec": {"selector": {"matchLabels": {"app": "files"}}, "template": template}});
+    world.apply(&set.to_string(), &[]);
+    world.kubectl(&["rollout", "status", "daemonset/files", "--timeout=120s"]);
+
+    let pods = world.kubectl(&["get", "pods", "-l=app=files", "-o=name"]);
+    let pods = Vec::from_iter(pods.lines());
+    for pod in &pods {
+        for (index, _) in &paths {
+            world.kubectl(&[
+                "exec",
+                pod,
+                "--",
+                "sh",
+                "-c",
+                &format!("echo {pod} > /v/{index}/member"),
+            ]);
+        }
+    }
+    for (index, path) in &paths {
+        let writer = if Path::new(path) == of_user.path() {
+            pods[pods.len() - 1]
+        } else {
+            pods[0]
+        };
+        let found = world.kubectl(&["exec", pods[0], "--", "cat", &format!("/v/{index}/member")]);
+        assert_eq!(found.trim(), writer, "{path}");
+    }
+    assert_eq!(
+        Vec::from_iter(own.iter().filter(|path| Path::new(path).exists())),
+        [""; 0]
+    );
+    assert_eq!(
+        fs::read_to_string(of_host.join("member")).expect("a file"),
+        "host"
+    );
+    assert!(of_user.path().join("member").exists());
+    for directory in ["/usr/local/bin", "/etc/default"] {
+        let refusal = world.trireme_refused(&["ssh", "1", "--", "touch", &format!("{directory}/{name}")]);
+        assert!(refusal.contains("Read-only"), "{refusal}");
+    }
+    world.kubectl(&["delete", "daemonset/files", "--cascade=foreground"]);
+    disk::remove_tree(&of_host).expect("removed");
+}

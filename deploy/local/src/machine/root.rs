@@ -1,0 +1,247 @@
+//! Gives a node a root directory of its own, which shows the host's files where the node has none.
+//!
+//! | path | what the node sees |
+//! |---|---|
+//! | the users' directories, the kernel's and the clusters' | the host's, writable |
+//! | the system's programs and settings | the host's, read-only |
+//! | `/var`, `/run` and whatever the host lacks | its own |
+//! | other directories, such as `/opt` and `/mnt` | its own, with the host's entries in them, read-only |
+//!
+//! An overlay wouldn't do. It goes on showing a file that the host has replaced, and it needs root.
+
+use anyhow::Context as _;
+use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
+    mount_remount, unmount,
+};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+/// Where the node keeps the `hostPath` volumes that it creates in `/tmp`.
+pub const OWN_TMP: &str = "/var/lib/trireme-tmp";
+const SHARED: [&str; 8] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/home",
+    "/root",
+    "/tmp",
+    "/run/trireme",
+    "/var/lib/trireme",
+];
+/// The prefixes of the top-level directories with the system's programs and settings.
+const SYSTEM: [&str; 7] = ["bin", "boot", "etc", "lib", "nix", "sbin", "usr"];
+/// The other entries of `/run` belong to the host's services, which a node must not take for its own.
+const OF_RUN: [&str; 7] = [
+    "udev",
+    "user",
+    "media",
+    "docker.sock",
+    "current-system",
+    "wrappers",
+    "WSL",
+];
+/// A directory with more entries is shown as a whole, because each entry would take a mount.
+const MAX_ENTRIES: usize = 200;
+
+/// Makes `root` the root directory of the calling thread's mount namespace, whose mounts must not be shared.
+pub fn enter(root: &Path) -> anyhow::Result<()> {
+    let mut root = Root::prepare(root).context("failed to prepare the root directory")?;
+    for entry in fs::read_dir("/")? {
+        let path = entry?.path();
+        root.add_top_level(&path)
+            .with_context(|| format!("failed to show {}", path.display()))?;
+    }
+    let of_run = OF_RUN.map(|name| Path::new("/run").join(name));
+    // The program and the user's directories may be anywhere.
+    let program = std::env::current_exe()?;
+    for path in of_run.iter().chain(
+        [&program]
+            .into_iter()
+            .filter(|program| program.starts_with("/var")),
+    ) {
+        root.show_read_only(path)
+            .with_context(|| format!("failed to show {}", path.display()))?;
+    }
+    let of_user = ["HOME", "TMPDIR"]
+        .into_iter()
+        .filter_map(std::env::var_os)
+        .map(PathBuf::from);
+    let mut shared = Vec::from_iter(
+        SHARED
+            .map(PathBuf::from)
+            .into_iter()
+            .chain(of_user)
+            .flat_map(fs::canonicalize),
+    );
+    shared.retain(|path| path != Path::new("/"));
+    shared.sort();
+    shared.dedup_by(|later, earlier| later.starts_with(earlier));
+    root.protect()?;
+    for path in shared {
+        root.bind(&path)
+            .with_context(|| format!("failed to share {}", path.display()))?;
+    }
+    root.pivot().context("failed to change the root directory")
+}
+
+struct Root<'a> {
+    directory: &'a Path,
+    read_only: Vec<PathBuf>,
+}
+
+impl<'a> Root<'a> {
+    fn prepare(directory: &'a Path) -> io::Result<Self> {
+        for (path, mode) in [
+            ("", 0o755),
+            ("run", 0o755),
+            ("var/log", 0o755),
+            ("var/tmp", 0o1777),
+        ] {
+            fs::create_dir_all(directory.join(path))?;
+            fs::set_permissions(directory.join(path), Permissions::from_mode(mode))?;
+        }
+        // It lies inside of a directory that it shows, which must not get a copy of all these mounts.
+        mount_bind_recursive(directory, directory)?;
+        mount_change(directory, MountPropagationFlags::UNBINDABLE)?;
+        mount(
+            "tmpfs",
+            directory.join("run"),
+            "tmpfs",
+            MountFlags::empty(),
+            c"mode=755",
+        )?;
+        fs::create_dir(directory.join("run/lock"))?;
+        for name in ["run", "run/lock"] {
+            link(
+                &Path::new("/").join(name),
+                &directory.join("var").join(name.trim_start_matches("run/")),
+            )?;
+        }
+        Ok(Self {
+            directory,
+            read_only: Vec::new(),
+        })
+    }
+
+    fn inside(&self, path: &Path) -> PathBuf {
+        self.directory.join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    fn add_top_level(&mut self, path: &Path) -> io::Result<()> {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if path.is_symlink() {
+            return link(&path.read_link()?, &self.inside(path));
+        }
+        if matches!(&*name, "run" | "var") || SHARED.iter().any(|shared| path == Path::new(shared)) {
+            return Ok(());
+        }
+        if SYSTEM.iter().any(|prefix| name.starts_with(prefix)) {
+            self.read_only.push(self.bind(path)?);
+            return Ok(());
+        }
+        // What the user can't list, or what isn't a directory, is shown as it is.
+        let entries =
+            fs::read_dir(path).map(|entries| Vec::from_iter(entries.flatten().take(MAX_ENTRIES + 1)));
+        match entries {
+            Ok(entries) if entries.len() <= MAX_ENTRIES => {
+                fs::create_dir_all(self.inside(path))?;
+                entries
+                    .iter()
+                    .try_for_each(|entry| self.show_read_only(&entry.path()))
+            }
+            _ => self.show_read_only(path),
+        }
+    }
+
+    /// Shows an entry of the host, unless the node has data of its own there. An empty one is a former mount point.
+    fn show_read_only(&mut self, path: &Path) -> io::Result<()> {
+        let Ok(entry) = path.symlink_metadata() else {
+            return Ok(());
+        };
+        let own = self.inside(path);
+        let is_free = match own.symlink_metadata() {
+            Err(_) => true,
+            Ok(found) if found.file_type() != entry.file_type() && (found.is_dir() || entry.is_dir()) => {
+                false
+            }
+            Ok(found) if found.is_dir() => fs::read_dir(&own)?.next().is_none(),
+            Ok(found) if found.is_symlink() || entry.is_symlink() => found.is_symlink() && entry.is_symlink(),
+            Ok(found) => found.len() == 0,
+        };
+        if is_free && entry.is_symlink() {
+            link(&path.read_link()?, &own)?;
+        } else if is_free {
+            self.read_only.push(self.bind(path)?);
+        }
+        Ok(())
+    }
+
+    /// Mounts the host's `path` at the same path of the node. Returns the mount point.
+    fn bind(&self, path: &Path) -> io::Result<PathBuf> {
+        let point = self.inside(path);
+        if path.is_dir() {
+            fs::create_dir_all(&point)?;
+        } else if !point.exists() {
+            fs::create_dir_all(point.parent().unwrap_or(self.directory))?;
+            File::create(&point)?;
+        }
+        mount_bind_recursive(path, &point)?;
+        Ok(point)
+    }
+
+    fn protect(&self) -> anyhow::Result<()> {
+        for point in disk::mounts::below(self.directory)? {
+            if !self
+                .read_only
+                .iter()
+                .any(|protected| point.starts_with(protected))
+            {
+                continue;
+            }
+            // Nobody can write to a mount that can't even be examined, such as another user's FUSE.
+            let Ok(found) = statvfs(&point) else { continue };
+            // In a user namespace, a mount must keep these flags.
+            let kept = [
+                (StatVfsMountFlags::NOSUID, MountFlags::NOSUID),
+                (StatVfsMountFlags::NODEV, MountFlags::NODEV),
+                (StatVfsMountFlags::NOEXEC, MountFlags::NOEXEC),
+            ];
+            let kept = kept
+                .into_iter()
+                .filter(|(stated, _)| found.f_flag.contains(*stated));
+            let flags = kept.fold(MountFlags::BIND | MountFlags::RDONLY, |all, (_, flag)| all | flag);
+            match mount_remount(&point, flags, "") {
+                // Another mount hides this one.
+                Ok(()) | Err(rustix::io::Errno::INVAL) => {}
+                Err(error) => {
+                    Err(error).with_context(|| format!("failed to make {} read-only", point.display()))?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The former root comes to lie on top of the new one, and is taken off (pivot_root(2)).
+    fn pivot(self) -> io::Result<()> {
+        mount_change(self.directory, MountPropagationFlags::PRIVATE)?;
+        rustix::process::chdir(self.directory)?;
+        rustix::process::pivot_root(".", ".")?;
+        unmount(".", UnmountFlags::DETACH)?;
+        Ok(rustix::process::chdir("/")?)
+    }
+}
+
+/// Makes `path` a link to `target`, unless it is another kind of file.
+fn link(target: &Path, path: &Path) -> io::Result<()> {
+    if path.is_symlink() {
+        fs::remove_file(path)?;
+    }
+    match symlink(target, path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        linked => linked,
+    }
+}
