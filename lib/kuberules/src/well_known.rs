@@ -10,3 +10,5 @@ pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 pub const EARLY_REPLACEMENT: &str = "trireme.io/early-replacement";
 /// The annotation of a Service that stands for `spec.loadBalancerSourceRanges`, with commas between the ranges.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+/// Trireme's annotation of a CronJob, with the time of the last change of its schedule or its time zone.
+pub const SCHEDULE_CHANGED: &str = "trireme.io/schedule-changed";

@@ -177,6 +177,7 @@ impl Strategy for BuiltIn {
     fn set_timestamps(&self, new: &mut Value, old: Option<&Value>, now: &str) {
         match self.key() {
             ("", "pods") if old.is_none() => workloads::set_condition_times(new, now),
+            ("batch", "cronjobs") if let Some(old) = old => workloads::note_schedule_change(new, old, now),
             ("", "persistentvolumes") => infrastructure::set_phase_transition_time(new, old, now),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 certificates::set_condition_times(new, old, now)

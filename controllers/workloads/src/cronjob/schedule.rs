@@ -5,6 +5,7 @@ use controllers_runtime::object::MetaView;
 use cron::Schedule;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
+use kuberules::well_known::SCHEDULE_CHANGED;
 use std::time::Duration;
 
 /// Missing more runs than this causes a warning event, because a clock may be wrong.
@@ -67,10 +68,16 @@ pub fn wait(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Option<Durat
     Duration::try_from(left).ok().map(|left| left + SKEW_ALLOWANCE)
 }
 
+/// Returns the time after which runs count. One that a new schedule puts into the past was never missed.
 fn last_start(cron: &CronJob) -> Timestamp {
     let last = cron
         .status
         .as_ref()
         .and_then(|status| status.last_schedule_time.as_ref());
-    last.map_or_else(|| cron.metadata.created_at(), |time| time.0)
+    let last = last.map_or_else(|| cron.metadata.created_at(), |time| time.0);
+    let changed = cron
+        .metadata
+        .annotation(SCHEDULE_CHANGED)
+        .and_then(|time| time.parse().ok());
+    changed.map_or(last, |changed| last.max(changed))
 }

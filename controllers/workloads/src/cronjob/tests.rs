@@ -61,6 +61,17 @@ fn active(hour: i64) -> Value {
 }
 
 #[test]
+fn a_new_schedule_waits_for_its_next_time_and_only_later_runs_are_made_up() {
+    let changed = json!({"trireme.io/schedule-changed": at("05:10").to_string()});
+    let cron = hourly(json!({"metadata": {"annotations": changed}}));
+    let early = look(&cron, &[], "05:30");
+    assert!(early.actions.is_empty(), "{:?}", story(&early));
+    assert_eq!(early.requeue_after.map(|wait| wait.as_secs()), Some(30 * 60));
+    let late = story(&look(&cron, &[], "06:40")).concat();
+    assert!(late.contains(job(6, None).metadata.name()), "{late}");
+}
+
+#[test]
 fn a_job_starts_when_it_is_due_and_is_named_after_its_time() {
     let cron = hourly(json!({}));
     let early = look(&cron, &[], "00:30");

@@ -8,8 +8,9 @@ use apiserver_objects_core::conversion::autoscaler::{SPEC_ANNOTATIONS, STATUS_AN
 use apiserver_objects_core::zero_values::same_as;
 use apiserver_objects_core::{names, tree};
 use jsontree::Value;
+use kuberules::well_known::SCHEDULE_CHANGED;
 use kubeview::apps_v1::DaemonSet;
-use kubeview::batch_v1::Job;
+use kubeview::batch_v1::{CronJob, Job};
 use kubeview::meta_v1::{LabelSelector, ObjectMeta};
 use kubeview::{Object, View};
 
@@ -100,6 +101,18 @@ impl Hooks for Workloads {
             "poddisruptionbudgets" => names::path_segment(name, prefix),
             _ => names::dns1123_subdomain(name, prefix),
         }
+    }
+}
+
+/// Records when a CronJob's schedule changes, so that the controller doesn't apply the new one to the past.
+pub(super) fn note_schedule_change(new: &mut Value, old: &Value, now: &str) {
+    let [after, before] = [&*new, old].map(|cron| CronJob::new(cron).spec());
+    let changed = match (after.schedule(), after.time_zone()) == (before.schedule(), before.time_zone()) {
+        true => tree::annotation(old, SCHEDULE_CHANGED),
+        false => Some(now),
+    };
+    if let Some(time) = changed.filter(|time| tree::annotation(new, SCHEDULE_CHANGED) != Some(time)) {
+        tree::set(new, &["metadata", "annotations", SCHEDULE_CHANGED], time.into());
     }
 }
 

@@ -3,6 +3,38 @@ use apiserver_objects_core::label_selector::LabelSelector;
 use jsontree::json;
 
 #[test]
+fn a_cron_job_remembers_when_its_schedule_last_changed() {
+    let strategy = built_in("batch", "cronjobs");
+    let mut stored = json!({"metadata": {"name": "a"}, "spec": {"schedule": "0 1 * * *"}});
+    for (spec, now, expected) in [
+        (
+            json!({"schedule": "0 1 * * *", "suspend": true}),
+            "t1",
+            json!(null),
+        ),
+        (json!({"schedule": "0 2 * * *"}), "t2", json!("t2")),
+        (
+            json!({"schedule": "0 2 * * *", "suspend": true}),
+            "t3",
+            json!("t2"),
+        ),
+        (
+            json!({"schedule": "0 2 * * *", "timeZone": "Asia/Tokyo"}),
+            "t4",
+            json!("t4"),
+        ),
+    ] {
+        let mut new = json!({"metadata": {"name": "a"}, "spec": spec});
+        strategy.set_timestamps(&mut new, Some(&stored), now);
+        assert_eq!(
+            new["metadata"]["annotations"]["trireme.io/schedule-changed"],
+            expected
+        );
+        stored = new;
+    }
+}
+
+#[test]
 fn generation_counts_what_is_asked_not_what_is_reported() {
     let strategy = built_in("apps", "deployments");
     let mut object = json!({"metadata": {"name": "a"}, "spec": {"replicas": 1}, "status": {"replicas": 9}});
