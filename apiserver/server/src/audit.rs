@@ -36,7 +36,9 @@ use support::Env;
 
 /// The defaults for the size at which the log is rotated, and for the number of rotated files to keep.
 const LARGEST_FILE: u64 = 100 << 20;
-const KEPT_FILES: usize = 10;
+const KEPT_FILES: usize = 100;
+/// On a small file system, fewer rotated files are kept, but no fewer than these.
+const FEWEST_FILES: u64 = 10;
 /// On a small file system, the log is rotated earlier, but not below this size.
 const SMALLEST_FILE: u64 = 1 << 20;
 /// The path that stands for standard output, which is never rotated.
@@ -93,11 +95,15 @@ impl AuditLog {
             && let Ok(disk) = rustix::fs::fstatvfs(&file.file)
         {
             file.rotation = rotation;
+            let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
             file.largest = match rotation.max_mebibytes {
-                None => largest_file(disk.f_blocks.saturating_mul(disk.f_frsize)),
+                None => largest_file(disk_bytes),
                 Some(0) => u64::MAX,
                 Some(size) => u64::from(size) << 20,
             };
+            file.rotation
+                .max_backups
+                .get_or_insert(kept_files(disk_bytes, file.largest));
         }
         let queue = Queue::start(move |line, now| {
             if let Err(error) = file.append(line, now) {
@@ -202,12 +208,21 @@ impl LogFile {
     }
 }
 
-/// Returns the size of one file at which all files take an eighth of their file system.
+/// Returns how many rotated files of this size fit into an eighth of their file system, but at least [`FEWEST_FILES`].
+fn kept_files(disk_bytes: u64, file_bytes: u64) -> u32 {
+    let fitting = match disk_bytes {
+        0 => u64::MAX,
+        _ => (disk_bytes / 8 / file_bytes).saturating_sub(1),
+    };
+    fitting.clamp(FEWEST_FILES, KEPT_FILES as u64) as u32
+}
+
+/// Returns the size of one file at which [`FEWEST_FILES`] and the log take an eighth of their file system.
 /// Some file systems report no size.
 fn largest_file(disk_bytes: u64) -> u64 {
     match disk_bytes {
         0 => LARGEST_FILE,
-        _ => (disk_bytes / 8 / (KEPT_FILES as u64 + 1)).clamp(SMALLEST_FILE, LARGEST_FILE),
+        _ => (disk_bytes / 8 / (FEWEST_FILES + 1)).clamp(SMALLEST_FILE, LARGEST_FILE),
     }
 }
 
@@ -507,7 +522,7 @@ fn time(env: &Env) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{KEPT_FILES, LogFile, largest_file};
+    use super::{KEPT_FILES, LogFile, kept_files, largest_file};
     use jiff::Timestamp;
     use std::fs::Permissions;
     use std::os::fd::AsRawFd as _;
@@ -558,6 +573,8 @@ mod tests {
             [0, 1, 100].map(|gib| largest_file(gib << 30) >> 20),
             [100, 11, 100]
         );
+        let files = |gib: u64| kept_files(gib << 30, largest_file(gib << 30));
+        assert_eq!([0, 1, 40, 100].map(files), [100, 10, 50, 100]);
     }
 
     #[test]

@@ -367,6 +367,9 @@ pub enum Node {
         selected: Selected,
         /// Name as in `trireme node list`; the cluster name prefix is optional
         name: String,
+        /// Also delete the node's persistent volumes; otherwise a node that has some is refused
+        #[arg(long)]
+        delete_volumes: bool,
     },
 }
 

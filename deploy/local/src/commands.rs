@@ -43,9 +43,11 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(Node::Add { selected }) => {
             single_threaded()?.block_on(cluster::add_node(&selected.profile))
         }
-        Command::Node(Node::Delete { selected, name }) => {
-            single_threaded()?.block_on(cluster::remove_node(&selected.profile, &name))
-        }
+        Command::Node(Node::Delete {
+            selected,
+            name,
+            delete_volumes,
+        }) => single_threaded()?.block_on(cluster::remove_node(&selected.profile, &name, delete_volumes)),
         Command::Node(Node::Stop(node)) => {
             single_threaded()?.block_on(cluster::stop_node(&node.selected.profile, &node.name))
         }

@@ -6,8 +6,9 @@
 //!    `join` refuse to run.
 //! 3. The machine's server, agent and pods are stopped.
 //!    Only then is the Node deleted, because a running agent would register it again.
-//! 4. Trireme's own files are removed ([`removal`]), the configuration and the marker last.
+//! 4. Trireme's own files are removed ([`removal`]), the configuration and the marker last. [`backups`] stay.
 
+mod backups;
 mod removal;
 mod traces;
 mod verdict;
@@ -116,6 +117,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         .await?;
     if options.force && !options.delete_cluster {
         machine.keep_last_copy().await?;
+    }
+    if machine.server.is_some() || directories.config(Part::Server).exists() {
+        backups::keep(&ownership, pki, tells, machine.env.clock.now())?;
     }
     if tells {
         machine.tell_cluster(&steps).await;

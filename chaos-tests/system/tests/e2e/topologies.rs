@@ -128,6 +128,12 @@ fn the_first_node_strands_no_volume_and_neither_does_the_setting() {
     restarts();
     assert!(!world.kubectl(&taints).contains("control-plane"));
 
+    assert!(
+        world
+            .trireme_refused(&["node", "delete", "server-1"])
+            .contains("--delete-volumes")
+    );
+
     world.kubectl(&["delete", "statefulset/db", "pvc/data"]);
     world.kubectl_until(&taints, |keys| keys.contains("control-plane"));
     dedicate(false);

@@ -15,6 +15,8 @@ const MAX_RESERVED_CPUS: i64 = 64;
 /// A higher threshold was meant as the share that is used.
 const MAX_PERCENT: f64 = 50.0;
 /// A log in these would damage a file, or fail.
+/// Every user can create entries in these.
+const PUBLIC_DIRECTORIES: [&str; 5] = ["/dev/shm", "/run/lock", "/tmp", "/var/lock", "/var/tmp"];
 const SYSTEM_DIRECTORIES: [&str; 9] = [
     "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/sbin", "/sys", "/usr",
 ];
@@ -34,6 +36,8 @@ pub enum Range {
     Address,
     Https,
     Folder,
+    /// A directory whose files root obeys, so other users must not be able to write there.
+    TrustedFolder,
     /// A file to append to.
     Log,
     /// `RESOURCE=QUANTITY`
@@ -69,6 +73,11 @@ impl Range {
                 .parse()
                 .is_ok_and(|url: http::Uri| url.scheme_str() == Some("https")),
             Self::Folder => path.is_absolute() && path.parent().is_some(),
+            Self::TrustedFolder => {
+                Self::Folder.contains(text)
+                    && path.components().all(|part| part != Component::ParentDir)
+                    && !PUBLIC_DIRECTORIES.iter().any(|public| path.starts_with(public))
+            }
             Self::Log if matches!(text, "-" | "/dev/stdout" | "/dev/stderr") => true,
             Self::Log => {
                 Self::Folder.contains(text)
@@ -132,6 +141,7 @@ impl fmt::Display for Range {
             Self::Address => write!(f, "an address that other machines and pods can reach"),
             Self::Https => write!(f, "a URL that starts with https://"),
             Self::Folder => write!(f, "the absolute path of a directory for this purpose"),
+            Self::TrustedFolder => write!(f, "the absolute path of a directory that only root can write to"),
             Self::Log => write!(
                 f,
                 "the absolute path of a log, such as /var/log/trireme-audit.log"

@@ -145,7 +145,7 @@ pub const TABLE: &[Setting] = &[
     row("unreserved-ports", Nodes, Guarded, Backup, Backup, Same, Any),
     row("cluster-dns", Nodes, Free, Backup, Dropped, LeftOut, Address),
     row("resolv-conf", Nodes, Free, Backup, Backup, Same, Any),
-    row("pod-manifest-path", Nodes, Guarded, Backup, Dropped, LeftOut, Folder),
+    row("pod-manifest-path", Nodes, Guarded, Backup, Dropped, LeftOut, TrustedFolder),
     row("shutdown-grace-period", Nodes, Free, Backup, Backup, Same, Usually(&Time("0s", "2h"))),
     row("shutdown-grace-period-critical-pods", Nodes, Free, Backup, Backup, Same, Usually(&Time("0s", "2h"))),
 

@@ -26,19 +26,15 @@ impl Cluster {
         let notices = self
             .profile
             .with_runtime()
-            .map(|node| self.announce_shutdown(node, None));
+            .map(|node| self.announce_shutdown(node));
         let _notices = notices.collect::<anyhow::Result<Vec<_>>>()?;
         self.halt().await
     }
 
     /// Returns `None` if the node isn't running.
-    pub(super) fn announce_shutdown(
-        &self,
-        node: &Machine,
-        max_seconds: Option<u32>,
-    ) -> anyhow::Result<Option<ShutdownNotice>> {
+    pub(super) fn announce_shutdown(&self, node: &Machine) -> anyhow::Result<Option<ShutdownNotice>> {
         let running = self.processes.find(&node.name);
-        let notice = running.map(|_| ShutdownNotice::give(&self.profile.run_directory_of(node), max_seconds));
+        let notice = running.map(|_| ShutdownNotice::give(&self.profile.run_directory_of(node)));
         notice
             .transpose()
             .with_context(|| format!("failed to announce the shutdown to node {}", node.name))

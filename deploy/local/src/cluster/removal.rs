@@ -8,10 +8,11 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use serde_json::json;
+use std::path::Path;
 use std::time::Duration;
 use trireme_config::api;
-use trireme_host::command;
 use trireme_host::output::explain;
+use trireme_host::{command, files};
 use trireme_machines::overview::Overview;
 
 /// How long the node's pods get to end. It covers the default grace period of 30 seconds.
@@ -19,9 +20,12 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// # Errors
 /// When there is no such node, the cluster needs it, or the API server rejects a request.
-pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
+pub async fn remove_node(profile_name: &str, name: &str, deletes_volumes: bool) -> anyhow::Result<()> {
     let (_guard, mut cluster) = Cluster::lock(profile_name)?;
     let node = cluster.profile.node(name)?.clone();
+    if !deletes_volumes {
+        ensure_no_volumes(&cluster.profile.agent_data(&node).join("volumes"), &node.name)?;
+    }
     let client = cluster.client()?;
     // As on other machines, a server that works leaves on purpose, and a dead one is to be replaced.
     let shrinks = node.role == Role::Server && cluster.processes.find(&node.name).is_some();
@@ -46,6 +50,20 @@ pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     if shrinks {
         trireme_machines::topology::command::note_one_server_less(&|| cluster.access()).await?;
     }
+    Ok(())
+}
+
+/// The directories tell, and not the API, which may have lost the PV of a retained volume.
+fn ensure_no_volumes(directory: &Path, node: &str) -> anyhow::Result<()> {
+    let entries = files::entries(directory)?;
+    let mut names = Vec::from_iter(entries.iter().filter_map(|entry| entry.file_name()?.to_str()));
+    names.retain(|name| name.starts_with("pvc-"));
+    ensure!(
+        names.is_empty(),
+        "node {node} has persistent volumes, and no other node has their contents: {}. `kubectl get pv` shows their \
+         claims. To delete them with the node, add --delete-volumes",
+        names.join(", ")
+    );
     Ok(())
 }
 

@@ -17,7 +17,7 @@ pub async fn stop_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     let node = cluster.profile.node(name)?;
     cluster.ensure_serving()?;
     let steps = Steps::begin_quietly(&format!("stopping node {}", node.name));
-    let _notice = cluster.announce_shutdown(node, None)?;
+    let _notice = cluster.announce_shutdown(node)?;
     cluster.end_processes(node).await?;
     // The node must not go on forwarding its node ports.
     fault::kill(&cluster.profile, &node.name).await?;

@@ -91,8 +91,8 @@ impl TerminationCause {
 pub enum Shutdown {
     /// The machine goes down, and nobody knows for how long.
     Machine,
-    /// A local cluster is stopped, and will go on as it was. `most_seconds` limits the grace periods further.
-    Suspension { most_seconds: Option<u32> },
+    /// A local cluster is stopped, and will go on as it was.
+    Suspension,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -150,6 +150,7 @@ pub struct PathStatus {
     pub device: u64,
     pub group: u32,
     pub is_block_device: bool,
+    pub is_writable_by_all: bool,
 }
 
 /// How `fsGroup` is applied to a volume.

@@ -25,12 +25,6 @@ pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
     let Some(shutdown) = context.host.shutdown().await else {
         return;
     };
-    let most = match shutdown {
-        Shutdown::Suspension {
-            most_seconds: Some(seconds),
-        } => Duration::from_secs(seconds.into()),
-        Shutdown::Suspension { most_seconds: None } | Shutdown::Machine => Duration::MAX,
-    };
     tracing::info!("the machine is shutting down; stopping its pods");
     context.shutting_down.cancel();
     let config = &context.config;
@@ -40,7 +34,6 @@ pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
         (true, for_critical),
     ];
     for (critical, grace) in groups {
-        let grace = grace.min(most);
         let group = || {
             let views = pods.views().into_iter();
             views.filter(move |view| is_critical(&view.model.pod) == critical)

@@ -20,7 +20,7 @@ pub struct AuditRetention {
     #[arg(long, value_name = "DAYS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit_log_maxage: Option<u32>,
-    /// Number of rotated audit logs that are kept; 0 for no limit [default: 10; upstream: 100]
+    /// Number of rotated audit logs that are kept; 0 for no limit [default: 100, or as many as fit into an eighth of the disk, but at least 10]
     #[arg(long, value_name = "NUMBER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit_log_maxbackup: Option<u32>,

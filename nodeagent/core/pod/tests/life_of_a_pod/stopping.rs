@@ -161,8 +161,6 @@ fn a_pod_that_runs_to_completion_ends_with_its_machine_as_disrupted() {
     }
 }
 
-const SUSPENSION: Shutdown = Shutdown::Suspension { most_seconds: None };
-
 #[test]
 fn a_suspended_pod_that_restarts_on_failure_goes_on_whatever_its_exit_code() {
     for code in [143, 0] {
@@ -173,7 +171,7 @@ fn a_suspended_pod_that_restarts_on_failure_goes_on_whatever_its_exit_code() {
         story.settle();
         story.exit("done-0", 0);
         story.settle();
-        story.state.shut_down(&story.model(), SUSPENSION, 35);
+        story.state.shut_down(&story.model(), Shutdown::Suspension, 35);
         assert!(story.state.note_interruptions(&story.model(), &story.observed));
         std::assert_matches!(
             story.step().actions[..],
@@ -209,7 +207,7 @@ fn a_suspended_pod_that_restarts_on_failure_goes_on_whatever_its_exit_code() {
 fn a_suspension_ends_a_pod_that_may_run_only_once() {
     let mut story = Story::new(one(json!({"restartPolicy": "Never"})));
     story.settle();
-    story.state.shut_down(&story.model(), SUSPENSION, 35);
+    story.state.shut_down(&story.model(), Shutdown::Suspension, 35);
     assert!(!story.state.note_interruptions(&story.model(), &story.observed));
     story.step();
     story.exit("c-0", 143);

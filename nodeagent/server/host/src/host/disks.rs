@@ -71,6 +71,7 @@ pub(super) fn usage(root: &Path) -> DiskUsage {
 pub(super) fn status(path: &Path) -> io::Result<Option<PathStatus>> {
     match path.metadata() {
         Ok(found) => Ok(Some(PathStatus {
+            is_writable_by_all: found.mode() & 0o002 != 0,
             device: found.dev(),
             group: found.gid(),
             is_block_device: found.file_type().is_block_device(),

@@ -108,6 +108,17 @@ async fn read(
     existing: &BTreeSet<String>,
     last: &BTreeMap<String, Vec<u8>>,
 ) -> io::Result<Manifests> {
+    // A static pod may be privileged, so whoever can write a manifest is root.
+    if context
+        .host
+        .status(dir)
+        .await?
+        .is_some_and(|status| status.is_writable_by_all)
+    {
+        return Err(io::Error::other(
+            "every user of the machine can write to that directory",
+        ));
+    }
     let mut found = Manifests::default();
     let mut names = context.host.list_directory(dir).await?;
     names.sort();
