@@ -58,9 +58,13 @@ struct Counts {
     gaps: usize,
 }
 
-/// Whether this is a request for a diagnosis, which needs no permission of its own.
+/// Whether this is a request for a diagnosis, which needs no permission of its own. A node gets none, because
+/// findings quote the pods of other nodes.
 pub(crate) fn is_asked(info: &RequestInfo, user: &UserInfo) -> bool {
-    info.path == diagnosis_core::PATH && info.verb == "get" && user.in_group("system:authenticated")
+    info.path == diagnosis_core::PATH
+        && info.verb == "get"
+        && user.in_group("system:authenticated")
+        && !user.in_group("system:nodes")
 }
 
 impl Diagnosis {

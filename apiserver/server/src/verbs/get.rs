@@ -3,15 +3,18 @@
 use crate::cache::{Entry, Filter, Form, WatchCache, with_resource_version};
 use crate::call::{Call, encoder_of};
 use crate::http::{Encoding, Response, View, bytes_response};
-use crate::objects::{parse, to_served_version};
+use crate::objects::{fetch, parse, to_served_version};
 use crate::state::State;
 use crate::store::read_object;
+use apiserver_core::authorization::node_name_of;
 use apiserver_core::request_info::{query_value, truthy};
 use apiserver_core::resource_version::{ReadAt, for_get};
 use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::StatusCode;
 use kubeschema::protobuf::{Encoder, ProtobufError};
+use kubeview::View as _;
+use kubeview::core_v1::Pod;
 use std::sync::Arc;
 
 pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
@@ -23,6 +26,12 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     let wanted = query_value(call.query(), "resourceVersion").unwrap_or_default();
     let namespace = &call.info.namespace;
     let name = &call.info.name;
+    if resource.gvr.group.is_empty()
+        && resource.gvr.resource == "pods"
+        && let Some(node) = node_name_of(call.user.subject())
+    {
+        require_own_pod(state, resource, call, node).await?;
+    }
     let missing = || ApiError::not_found(&resource.group_resource(), name);
     let key = resource.key(namespace, name);
     let plain = |entry: &Arc<Entry>| {
@@ -80,6 +89,22 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     };
     let value = to_served_version(state, value, resource).await?;
     crate::call::object_response(call, resource, 200, &value)
+}
+
+/// The role with which nodes list the peers of NetworkPolicies must not give them other nodes' pods whole.
+async fn require_own_pod(state: &State, pods: &Resource, call: &Call, node: &str) -> Result<(), ApiError> {
+    let (namespace, name) = (&call.info.namespace, &call.info.name);
+    let cached = super::existing::cached_entry(state, pods, namespace, name);
+    if cached.is_some_and(|entry| entry.node() == Some(node))
+        || Pod::new(&fetch(state, pods, namespace, name).await?)
+            .spec()
+            .node_name()
+            == node
+    {
+        return Ok(());
+    }
+    let why = format!("no relationship found between node '{node}' and this object");
+    Err(ApiError::forbidden(&pods.group_resource(), name, why))
 }
 
 /// Returns the resource's cache once it has reached `revision`.

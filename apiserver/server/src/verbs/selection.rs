@@ -2,6 +2,7 @@
 
 use crate::cache::{Entry, EntryPredicate, Filter, Form, LabelPredicate, NODE_NAME};
 use crate::call::Call;
+use apiserver_core::authorization::node_name_of;
 use apiserver_core::field_selector::{FieldRequirement, FieldSelector};
 use apiserver_core::label_selector::Operator;
 use apiserver_core::options::ListOptions;
@@ -116,9 +117,18 @@ pub(super) fn form(call: &Call, resource: &Resource) -> Form {
     Form {
         omits_managed_fields: call.header("trireme-omit") == "managedFields",
         is_reduced: resource.gvr.group.is_empty()
-            && matches!(view, ("nodes", "node-routes") | ("pods", "pod-peers")),
+            && (matches!(view, ("nodes", "node-routes") | ("pods", "pod-peers"))
+                || view.0 == "pods" && reaches_other_nodes(call)),
         metadata_version: None,
     }
+}
+
+/// Whether a node asks for more pods than its own. It needs only their addresses, labels and ports, for NetworkPolicies.
+fn reaches_other_nodes(call: &Call) -> bool {
+    node_name_of(call.user.subject()).is_some_and(|node| {
+        let options = ListOptions::from_query(call.query());
+        !options.is_ok_and(|options| options.field_selector.exact(NODE_NAME) == Some(node))
+    })
 }
 
 /// Returns the field requirements that can only be evaluated after the conversion webhook, because cached

@@ -186,6 +186,59 @@ async fn the_view_of_peers_has_only_what_policies_read_and_skips_other_changes()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_gets_only_its_own_pods_whole() {
+    let cluster = Cluster::start().await;
+    let (_, first) = cluster.client().get(PODS).await;
+    for node in ["n1", "n2"] {
+        let container =
+            json!({"name": "c", "image": "i", "env": [{"name": "P", "value": format!("secret-{node}")}]});
+        let pod = json!({"metadata": {"name": node, "labels": {"app": node}, "annotations": {"a": format!("secret-{node}")}},
+            "spec": {"nodeName": node, "containers": [container]}});
+        cluster.client().create(PODS, pod).await;
+    }
+    let identity = cluster.issue("system:node:n1", "system:nodes", trireme_tls::Usage::Client);
+    let node = cluster.client_to(0, Some(&identity));
+    crate::cluster::until("a node lists pods", async || node.get(PODS).await.0 == 200).await;
+    for query in [
+        "",
+        "?fieldSelector=spec.nodeName%3Dn2",
+        "?fieldSelector=spec.nodeName!%3Dn1",
+        "?fieldSelector=metadata.name%3Dn2",
+        "?limit=5",
+    ] {
+        let list = node.get(&format!("{PODS}{query}")).await.1.to_string();
+        assert!(
+            list.contains(r#""app":"n2""#) && !list.contains("secret"),
+            "{query}: {list}"
+        );
+    }
+    let since = first["metadata"]["resourceVersion"].as_str().expect("a version");
+    let mut watch = node
+        .watch(&format!("{PODS}?watch=true&resourceVersion={since}"))
+        .await;
+    for _ in 0..2 {
+        assert!(
+            !watch
+                .next()
+                .await
+                .expect("an event")
+                .to_string()
+                .contains("secret")
+        );
+    }
+    assert_eq!(node.get(&format!("{PODS}/n2")).await.0, 403);
+    for own in ["/n1", "?fieldSelector=spec.nodeName%3Dn1"] {
+        assert!(
+            node.get(&format!("{PODS}{own}"))
+                .await
+                .1
+                .to_string()
+                .contains("secret-n1")
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_header_narrows_lists_and_watches_to_some_namespaces() {
     const ALL: &str = "/apis/networking.k8s.io/v1/networkpolicies";
     let cluster = Cluster::start().await;
