@@ -68,10 +68,6 @@
   scenario: containers/a failed stop
   key: ^1 status p .*(reason|exitCode|phase)$|^order
   agent: Completed$|^0$|^Succeeded$|! StopContainer\(c#0\) StopPodSandbox
-- reason: A static pod is critical, so it is protected from the OOM killer, as in earlier releases.
-  scenario: containers/a static pod
-  key: oom_score_adj$
-  agent: ^-997$
 - reason: A second deletion shortens a stop that is under way.
   scenario: hooks/a second deletion
   key: StopContainer.*timeout$

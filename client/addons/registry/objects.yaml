@@ -72,6 +72,9 @@ spec:
         || image in variables.earlier)
       message: an image below trireme-private/NAMESPACE/ runs only in that namespace
       reason: Forbidden
+    - expression: variables.images.all(image, !image.matches('^sha256:[0-9a-f]+$') || image in variables.earlier)
+      message: an image needs its name, because an ID could be that of another namespace's private image
+      reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

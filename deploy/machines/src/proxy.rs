@@ -11,7 +11,7 @@ use trireme_config::saved::saved_server;
 use trireme_host::{command, files};
 
 const NO_PROXY: &str = "NO_PROXY";
-const NAMES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", NO_PROXY, "TRIREME_REQUIRE_PROXY"];
+const NAMES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", NO_PROXY];
 
 type Variables = BTreeMap<&'static str, String>;
 

@@ -184,6 +184,7 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
          ExecStart={program} {role} --config {config}\n\
          {COMMON}\
          OOMScoreAdjust={score}\n\
+         MemorySwapMax=0\n\
          {special}\
          {sandbox}\
          {INSTALL}"

@@ -1,8 +1,4 @@
 //! Reaches HTTPS servers through the proxy in `HTTPS_PROXY`, by the rules of Go's `x/net/http/httpproxy`.
-//!
-//! Unlike in Go, a direct connection comes first. Earlier releases have ignored the variable, so
-//! a server may have it for image pulls, and no exception for its webhooks.
-//! `TRIREME_REQUIRE_PROXY` forbids the direct connection.
 
 use crate::{HttpError, Url, send, value};
 use base64::Engine as _;
@@ -14,27 +10,17 @@ use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use std::io;
 use std::net::IpAddr;
-use std::pin::pin;
-use std::time::Duration;
 use support::{BoxedIo, Network};
 use trireme_tls::{ClientTls, Trust};
 
-/// How long the proxy waits for its turn. A firewall may drop direct connections without a response.
-const FALLBACK_DELAY: Duration = Duration::from_millis(500);
-
-/// Connects to the HTTPS server at `host:port`, directly or else through the proxy. The caller adds TLS.
+/// Connects to the HTTPS server at `host:port`, through the proxy unless it is exempt. The caller adds TLS.
 pub async fn dial_https(net: &dyn Network, address: &str) -> io::Result<BoxedIo> {
     let proxy = variable(net, ["HTTPS_PROXY", "https_proxy"]);
     if proxy.is_empty() || is_exempt(address, &variable(net, ["NO_PROXY", "no_proxy"])) {
         return net.connect(address).await;
     }
-    let proxied = Box::pin(through(net, &proxy, address));
-    if is_on(net.proxy_variable("TRIREME_REQUIRE_PROXY").as_deref()) {
-        return proxied
-            .await
-            .map_err(|error| io::Error::new(error.kind(), format!("proxyconnect: {error}")));
-    }
-    prefer_direct(net.connect(address), proxied).await
+    let proxied = Box::pin(through(net, &proxy, address)).await;
+    proxied.map_err(|error| io::Error::new(error.kind(), format!("proxyconnect: {error}")))
 }
 
 /// Returns the value of `NO_PROXY` with which a Go program connects directly to the HTTPS server at
@@ -45,37 +31,6 @@ pub fn exemption(net: &dyn Network, address: &str) -> Option<String> {
         !variable(net, ["HTTPS_PROXY", "https_proxy"]).is_empty() && !is_exempt(address, &no_proxy);
     let list = format!("{no_proxy},{}", host_and_port(address).0);
     is_proxied.then(|| list.trim_start_matches(',').to_owned())
-}
-
-/// A misspelt value must not open the direct way.
-fn is_on(value: Option<&str>) -> bool {
-    !matches!(value, None | Some("" | "0" | "false"))
-}
-
-async fn prefer_direct<T>(
-    direct: impl Future<Output = io::Result<T>>,
-    proxied: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    let mut direct = pin!(direct);
-    let mut proxied = pin!(proxied);
-    let both = |direct: io::Error, proxied: io::Error| {
-        io::Error::new(direct.kind(), format!("{direct}; proxyconnect: {proxied}"))
-    };
-    let delayed = async {
-        tokio::time::sleep(FALLBACK_DELAY).await;
-        proxied.as_mut().await
-    };
-    tokio::select! {
-        biased;
-        result = &mut direct => match result {
-            Ok(stream) => Ok(stream),
-            Err(first) => proxied.await.map_err(|second| both(first, second)),
-        },
-        result = delayed => match result {
-            Ok(stream) => Ok(stream),
-            Err(second) => direct.await.map_err(|first| both(first, second)),
-        },
-    }
 }
 
 fn variable(net: &dyn Network, names: [&str; 2]) -> String {
@@ -170,13 +125,11 @@ fn host_and_port(text: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        BoxedIo, Duration, HttpError, Network, dial_https, io, is_exempt, parse, prefer_direct, tunnel,
-    };
+    use super::{BoxedIo, HttpError, Network, dial_https, io, is_exempt, parse, tunnel};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
-    /// A network whose proxy is down, with the value of `TRIREME_REQUIRE_PROXY`.
-    struct ProxyIsDown(&'static str);
+    /// A network whose proxy is down.
+    struct ProxyIsDown;
 
     #[async_trait::async_trait]
     impl Network for ProxyIsDown {
@@ -195,23 +148,15 @@ mod tests {
             match name {
                 "HTTPS_PROXY" => Some("proxy:3128".to_owned()),
                 "no_proxy" => Some(".b.test".to_owned()),
-                "TRIREME_REQUIRE_PROXY" => Some(self.0.to_owned()),
                 _ => None,
             }
         }
     }
 
     #[tokio::test]
-    async fn only_an_exempt_address_gets_past_a_required_proxy() {
-        for (required, address, connects) in [
-            ("false", "a.test:1", true),
-            ("true", "a.test:1", false),
-            ("true", "localhost:1", true),
-        ] {
-            assert_eq!(
-                dial_https(&ProxyIsDown(required), address).await.is_ok(),
-                connects
-            );
+    async fn only_an_exempt_address_gets_past_the_proxy() {
+        for (address, connects) in [("a.test:1", false), ("a.b.test:1", true), ("localhost:1", true)] {
+            assert_eq!(dial_https(&ProxyIsDown, address).await.is_ok(), connects);
         }
     }
 
@@ -223,31 +168,9 @@ mod tests {
 
     #[test]
     fn an_exemption_keeps_the_earlier_ones() {
-        let of = |address| super::exemption(&ProxyIsDown(""), address);
+        let of = |address| super::exemption(&ProxyIsDown, address);
         assert_eq!(of("10.200.0.1:6443").as_deref(), Some(".b.test,10.200.0.1"));
         assert_eq!(of("127.0.0.1:6443").or(of("a.b.test:6443")), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_proxy_is_used_only_if_the_direct_way_fails_or_hangs() {
-        let way = |name: &'static str, (millis, works): (u64, bool)| async move {
-            tokio::time::sleep(Duration::from_millis(millis)).await;
-            works.then_some(name).ok_or_else(|| io::Error::other(name))
-        };
-        for (direct, proxied, expected) in [
-            ((100, true), (0, true), Ok("direct")),
-            ((5_000, true), (0, false), Ok("direct")),
-            ((0, false), (0, true), Ok("proxy")),
-            ((5_000, true), (0, true), Ok("proxy")),
-            (
-                (0, false),
-                (0, false),
-                Err("direct; proxyconnect: proxy".to_owned()),
-            ),
-        ] {
-            let result = prefer_direct(way("direct", direct), way("proxy", proxied)).await;
-            assert_eq!(result.map_err(|error| error.to_string()), expected);
-        }
     }
 
     #[test]

@@ -100,7 +100,7 @@ pub fn decode(body: &[u8], format: BodyFormat, target: Target<'_>) -> Result<Dec
             return Err(unrecognized(body, target, &why));
         }
     }
-    let is_blank = tree::text(&parsed.value, &["kind"]).is_empty() && parsed.value["metadata"].is_null();
+    let is_blank = tree::text(&parsed.value, &["kind"]).is_empty();
     if is_blank && target.schema.is_some_and(check::is_custom) {
         return Err(unrecognized(body, target, "Object 'Kind' is missing"));
     }

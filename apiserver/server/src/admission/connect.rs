@@ -64,9 +64,12 @@ pub(crate) async fn connect(
     let subject = Subject::new(state, resource, &writer, Operation::Connect, &about, None).await?;
     let mut options = sent.clone();
     let mut outcome = mutate_sent(state, &subject, &mut writer, &mut options).await;
+    if outcome.is_ok() && tree::text(&options, &["path"]) != tree::text(&sent, &["path"]) {
+        // The backend would get the path that the webhook meant to replace.
+        let why = "an admission webhook or policy has changed the proxied path, which isn't supported";
+        outcome = Err(ApiError::forbidden(&resource.group_resource(), &info.name, why));
+    }
     if outcome.is_ok() {
-        // The backend gets the original path, so that is the one to validate.
-        tree::restore(&mut options, &sent, &["path"]);
         outcome = hooks::validate(state, &subject, &mut writer, Some(&options)).await;
     }
     warnings.append(&mut writer.warnings);

@@ -15,6 +15,11 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use jsontree::Value;
+use kubeview::View as _;
+use kubeview::autoscaling_v1::Scale;
+
+/// Stands for missing replicas while a patch is applied, as upstream.
+const UNSTATED: i64 = i32::MIN as i64;
 
 fn kind() -> GroupVersionKind {
     GroupVersionKind::new("autoscaling", "v1", "Scale")
@@ -22,7 +27,21 @@ fn kind() -> GroupVersionKind {
 
 pub(super) async fn get(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let object = fetch(state, resource, &call.info.namespace, &call.info.name).await?;
+    if let Some(field) = missing_count(&object, resource) {
+        return Err(ApiError::internal(format!(
+            "the spec replicas field {field:?} does not exist"
+        )));
+    }
     object_response(call, resource, 200, &scale_of(&object, resource))
+}
+
+/// Returns the path of a custom resource's replicas, if it has none. Its operator then runs a default, and not 0.
+fn missing_count<'a>(object: &Value, resource: &'a Resource) -> Option<&'a str> {
+    let paths = resource.defined_by.as_ref()?.scale()?;
+    paths
+        .spec_replicas(object)
+        .is_none()
+        .then_some(&*paths.spec_replicas_path)
 }
 
 pub(super) async fn change(
@@ -57,8 +76,18 @@ pub(super) async fn change(
                 return Ok(next.object);
             }
             Some(patcher) => {
-                let scale = scale_of(current, resource);
-                patcher.next(Some(&scale), resource, &view, &mut warnings)?.object
+                let mut scale = scale_of(current, resource);
+                let missing = missing_count(current, resource);
+                if missing.is_some() {
+                    Scale::edit(&mut scale).spec().replicas().set(UNSTATED);
+                }
+                let patched = patcher.next(Some(&scale), resource, &view, &mut warnings)?.object;
+                if let Some(field) = missing.filter(|_| Scale::new(&patched).spec().replicas() == UNSTATED) {
+                    return Err(ApiError::bad_request(format!(
+                        "the spec replicas field {field:?} cannot be empty"
+                    )));
+                }
+                patched
             }
             None => body.clone(),
         };

@@ -59,6 +59,18 @@ fn decode(
         return Ok(drafted(object));
     }
     let (mut object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
+    // A client with a stale copy must not bring a deleted object back.
+    if !options.dry_run
+        && tree::resource_version(&object)
+            .parse()
+            .is_ok_and(|version: u64| version != 0)
+    {
+        return Err(ApiError::new(
+            500,
+            Reason::Unknown,
+            "resourceVersion should not be set on objects to be created".to_owned(),
+        ));
+    }
     let ownership = Ownership::Request(blanks);
     let Some(request) = request.filter(|_| tree::name(&object).is_empty()) else {
         return Ok(Next { object, ownership });

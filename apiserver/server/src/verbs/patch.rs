@@ -36,7 +36,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
         }
         let mut next = patcher.next(current, resource, &view, &mut warnings)?;
         if current.is_none() {
-            set_name(&mut next.object, &name, &mut warnings)?;
+            check_name(&next.object, &name)?;
         }
         Ok(next)
     };
@@ -47,12 +47,13 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
     changed?.respond(call, resource)
 }
 
-/// Sets the name of an object that apply creates to the name in the URL, or checks that they match.
-fn set_name(object: &mut Value, name: &str, warnings: &mut Vec<String>) -> Result<(), ApiError> {
+/// Checks that an object that apply creates has the name in the URL.
+fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
     match apiserver_core::tree::name(object) {
         "" => {
-            warnings.push("metadata.name is missing; Kubernetes refuses such an apply".to_owned());
-            Object::edit(object).metadata().name().set(name);
+            return Err(ApiError::bad_request(format!(
+                "the name of the object ({name} based on URL) was undeterminable: name must be provided"
+            )));
         }
         given if given != name => {
             return Err(ApiError::bad_request(format!(

@@ -463,7 +463,7 @@ async fn a_crd_replaces_no_built_in_definition_of_openapi() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_apply_without_a_name_takes_that_of_its_path_and_warns() {
+async fn what_upstream_refuses_of_a_custom_resource_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     define(&client, crd("toys", "Toy")).await;
@@ -472,11 +472,33 @@ async fn an_apply_without_a_name_takes_that_of_its_path_and_warns() {
     let mut nameless = toy("a", json!({"size": 1}));
     nameless["metadata"] = json!({});
     let body = nameless.to_string().into();
-    let (status, headers, _) = client.send(Method::PATCH, &path, &apply, body).await;
-    assert_eq!(status, 201);
-    let warning = headers["warning"].to_str().expect("text");
-    assert!(warning.contains("metadata.name is missing"), "{warning}");
-    assert_eq!(client.get(&format!("{TOYS}/a")).await.0, 200);
+    assert_eq!(client.send(Method::PATCH, &path, &apply, body).await.0, 400);
+    let mut stale = toy("a", json!({}));
+    stale["metadata"]["resourceVersion"] = json!("7");
+    assert_eq!(client.post(TOYS, stale).await.0, 500);
+    let mut kindless = toy("a", json!({}));
+    kindless["kind"] = json!("");
+    assert_eq!(client.post(TOYS, kindless).await.0, 400);
+    assert_eq!(client.get(&format!("{TOYS}/a")).await.0, 404);
+
+    // Without replicas, its operator runs a default.
+    client.create(TOYS, toy("a", json!({}))).await;
+    client
+        .merge(&format!("{TOYS}/a"), &json!({"spec": {"size": null}}))
+        .await;
+    let scale = format!("{TOYS}/a/scale");
+    assert_eq!(client.get(&scale).await.0, 500);
+    assert_eq!(
+        client
+            .merge(&scale, &json!({"metadata": {"labels": {"a": "b"}}}))
+            .await
+            .0,
+        400
+    );
+    assert_eq!(
+        client.merge(&scale, &json!({"spec": {"replicas": 2}})).await.0,
+        200
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

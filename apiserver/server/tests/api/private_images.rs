@@ -67,6 +67,7 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
     until("the policy applies", async || codes(FOREIGN).await[0] != 201).await;
     for image in [
         FOREIGN,
+        "sha256:0f1e",
         "127.0.0.1:5000/trireme-private/other/trireme-private/default/app",
     ] {
         assert_eq!(codes(image).await, [403; 5], "{image}");

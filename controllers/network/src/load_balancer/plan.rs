@@ -9,7 +9,7 @@
 //!   It gets addresses again if its type is changed and changed back.
 
 use super::ports::{HOST_PORTS, Port, Taken, describe, held_ports, node_ports, service_ports};
-use super::requests::address_request;
+use super::requests::{address_request, internal_request};
 use crate::endpoints::SERVICE_NAME;
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::node_state;
@@ -35,6 +35,9 @@ const CONTEST_SECONDS: i64 = 600;
 const ADDRESS_REQUESTED: &str = "AddressRequested";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// The labels with which users of k3s choose the nodes of all load balancers, and of one Service.
+const ENABLED: &str = "svccontroller.k3s.cattle.io/enablelb";
+const POOL: &str = "svccontroller.k3s.cattle.io/lbpool";
 /// The annotation of a node whose addresses come from a cloud controller manager.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
 /// The maximum number of addresses of a Service. Clients only try one or two, and each address needs a rule
@@ -88,7 +91,8 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
     let seen = |node: &Node| {
         let ports = node.metadata.annotation(HOST_PORTS).map(str::to_owned);
         let roles = [is_eligible, is_tainted_server, is_server, is_excluded].map(|is| is(node));
-        (both_addresses(node), ports, roles)
+        let choice = [ENABLED, POOL].map(|label| node.metadata.label(label).map(str::to_owned));
+        (both_addresses(node), ports, roles, choice)
     };
     seen(old) != seen(new)
 }
@@ -99,6 +103,7 @@ pub fn depends_on(service: &Service, node: &Node) -> bool {
     let current = addresses(service);
     current.len() < MAX_ADDRESSES
         || is_server(node)
+        || node.metadata.label(ENABLED).is_some()
         || address(node).is_some_and(|address| current.contains(&address))
 }
 
@@ -166,13 +171,19 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Returns the reason and an explanation if a Service without addresses shall get none.
+/// Returns the reason and an explanation if a Service shall have none of our addresses.
 ///
 /// One removal of the addresses proves nothing, because the API server removes them too when the type
 /// changes. A request for an address counts only from the start, so that it doesn't cut off a Service that
-/// has been served.
+/// has been served. A request to be internal always counts, because the nodes' addresses may be public.
 fn left_to_others(service: &Service, observed: &Observed) -> Option<(&'static str, String)> {
-    if service.spec.as_ref()?.load_balancer_class.is_some() || !addresses(service).is_empty() {
+    if service.spec.as_ref()?.load_balancer_class.is_some() {
+        return None;
+    }
+    if let Some(annotation) = internal_request(service) {
+        return Some((ADDRESS_REQUESTED, format!("it has {annotation}")));
+    }
+    if !addresses(service).is_empty() {
         return None;
     }
     let is_old = |mark: &Condition| {
@@ -259,10 +270,11 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .then(|| local_nodes(observed, current))
         .flatten();
     let taken = Taken::new(service, observed.pods.iter().map(AsRef::as_ref));
+    let is_chosen = chosen_by_labels(observed);
     let has_worker = observed
         .nodes
         .iter()
-        .any(|node| is_eligible(node) && !is_tainted_server(node));
+        .any(|node| is_eligible(node) && is_chosen(node) && !is_tainted_server(node));
     // A silent node's kernel may still forward, so the last addresses stay until there is a better one.
     let is_used = |node: &Node| address(node).is_some_and(|own| current.contains(&own));
     let is_outage = !observed
@@ -274,10 +286,12 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .nodes
         .iter()
         .map(AsRef::as_ref)
-        .filter(|node| (is_eligible(node) || is_kept(node)) && !asks_for_virtual_ip(observed))
+        .filter(|node| {
+            (is_eligible(node) || is_kept(node)) && is_chosen(node) && !asks_for_virtual_ip(observed)
+        })
         .filter(|node| match &serving {
             Some(serving) => serving.contains(node.metadata.name()),
-            // A server gets its taint when the first worker joins. Clients may be using its address by then.
+            // Clients may have begun to use a server's address before it got its taint.
             None => {
                 !has_worker
                     || !is_tainted_server(node)
@@ -353,13 +367,32 @@ fn suits_virtual_ip(observed: &Observed) -> bool {
         .spec
         .as_ref()
         .and_then(|spec| spec.ip_families.as_ref());
-    let forwards = |server: &Node| {
-        server.metadata.annotation(HOST_PORTS).is_some()
-            && (!is_excluded(server) || asks_for_virtual_ip(observed))
-    };
+    let forwards = |server: &Node| server.metadata.annotation(HOST_PORTS).is_some();
+    // Any server may come to hold the address.
+    let is_chosen = chosen_by_labels(observed);
+    let is_allowed = asks_for_virtual_ip(observed)
+        || servers(observed).all(|server| !is_excluded(server) && is_chosen(server));
     !is_local(&observed.service)
         && families.is_none_or(|families| families.iter().any(|family| family == "IPv4"))
         && servers(observed).any(forwards)
+        && is_allowed
+}
+
+/// Returns a test of whether a node may serve the Service. Once any node has [`ENABLED`], the labels decide.
+fn chosen_by_labels(observed: &Observed) -> impl Fn(&Node) -> bool {
+    let is_in_use = observed
+        .nodes
+        .iter()
+        .any(|node| node.metadata.label(ENABLED).is_some());
+    let pool = observed
+        .service
+        .metadata
+        .label(POOL)
+        .filter(|pool| !pool.is_empty());
+    move |node| {
+        let is_in_pool = pool.is_none_or(|pool| node.metadata.label(POOL) == Some(pool));
+        !is_in_use || (node.metadata.label(ENABLED) == Some("true") && is_in_pool)
+    }
 }
 
 fn servers(observed: &Observed) -> impl Iterator<Item = &Node> {

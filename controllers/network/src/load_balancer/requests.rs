@@ -25,8 +25,16 @@ pub fn address_request<'a>(service: &'a Service, is_of_node: &dyn Fn(IpAddr) -> 
         return Some("spec.loadBalancerIP");
     }
     let mut annotations = service.metadata.annotations.iter().flatten();
-    let found = annotations.find(|(key, value)| ADDRESSES.contains(&key.as_str()) || is_internal(key, value));
+    let found = annotations.find(|(key, _)| ADDRESSES.contains(&key.as_str()));
     found.map(|(key, _)| key.as_str())
+}
+
+/// Returns the annotation with which a Service asks not to be public.
+pub fn internal_request(service: &Service) -> Option<&str> {
+    let mut annotations = service.metadata.annotations.iter().flatten();
+    annotations
+        .find(|(key, value)| is_internal(key, value))
+        .map(|(key, _)| key.as_str())
 }
 
 /// Each cloud has its own annotation, such as `azure-load-balancer-internal: "true"` or

@@ -317,12 +317,34 @@ fn a_new_service_that_asks_for_an_address_is_left_to_others() {
         let withdrawn = service("web", 80, json!({"status": after(&left).status}));
         assert_eq!(given(&plan(&observed(&withdrawn))).len(), 2);
         let later = object(merged(json!(served), request.clone()));
-        assert_eq!(plan(&observed(&later)), Plan::nothing());
+        if request.to_string().contains("load-balancer") {
+            assert!(given(&plan(&observed(&later))).is_empty(), "{request}");
+        } else {
+            assert_eq!(plan(&observed(&later)), Plan::nothing());
+        }
         let ours = merged(
             request,
             json!({"spec": {"loadBalancerClass": "trireme.io/node-addresses"}}),
         );
         assert_eq!(given(&plan(&observed(&service("web", 80, ours)))).len(), 2);
+    }
+}
+
+#[test]
+fn the_labels_of_k3s_choose_the_nodes() {
+    let labelled = |enabled: &str, pool: &str| json!({"metadata": {"labels": {"svccontroller.k3s.cattle.io/enablelb": enabled, "svccontroller.k3s.cattle.io/lbpool": pool}}});
+    for (pool, expected) in [
+        ("", &["10.0.0.3", "10.0.0.4"][..]),
+        ("inner", &["10.0.0.3"]),
+        ("other", &[]),
+    ] {
+        let mut world = observed(&service("web", 80, labelled("", pool)));
+        world.nodes.extend([
+            node("n3", "10.0.0.3", labelled("true", "inner")),
+            node("n4", "10.0.0.4", labelled("true", "outer")),
+            node("n5", "10.0.0.5", labelled("false", "inner")),
+        ]);
+        assert_eq!(given(&plan(&world)), expected, "{pool}");
     }
 }
 

@@ -179,6 +179,10 @@ fn scale(view: &View<'_>, history: &History, actions: &mut Actions) -> bool {
             return false;
         }
     }
+    // Such a record is of a pod that can't be created. Deleting others meanwhile could leave no copy.
+    if actions.iter().any(|action| matches!(action, Action::Record(_))) {
+        return false;
+    }
     let condemned = || {
         view.by_ordinal
             .iter()
@@ -210,7 +214,7 @@ fn scale(view: &View<'_>, history: &History, actions: &mut Actions) -> bool {
             return false;
         }
     }
-    actions.iter().all(|action| matches!(action, Action::Record(_)))
+    actions.is_empty()
 }
 
 /// Adds the actions for one ordinal. Returns whether higher ordinals must wait for this one.

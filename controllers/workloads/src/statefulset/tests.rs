@@ -175,6 +175,21 @@ fn an_ill_pod_holds_up_those_after_it_unless_the_policy_is_parallel() {
 }
 
 #[test]
+fn a_parallel_set_deletes_no_pod_while_another_cannot_be_created() {
+    let mut world = World::new(json!({"spec": {"podManagementPolicy": "Parallel", "replicas": 3}}));
+    world.settle();
+    world.pods.remove("db-0");
+    let claim = world.claims.get_mut("data-db-0").unwrap();
+    claim.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now()));
+    world.set.spec.as_mut().unwrap().replicas = Some(1);
+    let told = story(&world.plan());
+    assert!(
+        !told.iter().any(|line| line.starts_with("delete Pod")),
+        "{told:?}"
+    );
+}
+
+#[test]
 fn scaling_down_goes_from_the_highest_ordinal_and_keeps_the_claims() {
     let mut world = World::new(json!({"spec": {"replicas": 3}}));
     world.settle();

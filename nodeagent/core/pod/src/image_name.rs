@@ -7,6 +7,8 @@ const MAX_TAG: usize = 128;
 pub enum ImageNameError {
     #[error("invalid reference format: repository name ({0}) must be lowercase")]
     Uppercase(String),
+    #[error("invalid repository name ({0}), cannot specify 64-byte hexadecimal strings")]
+    BareId(String),
     #[error("invalid reference format")]
     Format,
     #[error("repository name must not be more than {MAX_PATH} characters")]
@@ -25,8 +27,7 @@ pub enum ImageNameError {
 /// When no registry could have an image of this name.
 pub fn with_default_tag(image: &str) -> Result<String, ImageNameError> {
     if image.len() == 64 && is_lower_hex(image) {
-        // The kubelet refuses an ID without `sha256:`, but pods of earlier releases may have one.
-        return Ok(image.to_owned());
+        return Err(ImageNameError::BareId(image.to_owned()));
     }
     let is_host = |first: &str| first == "localhost" || first.contains(['.', ':']) || has_uppercase(first);
     let split = image.split_once('/').filter(|(first, _)| is_host(first));
@@ -121,15 +122,11 @@ mod tests {
             assert_eq!(with_default_tag(name), Ok(format!("{name}:latest")));
         }
         let id = format!("sha256:{}", "0f".repeat(32));
-        for name in [
-            "a:V_1.0-x".to_owned(),
-            format!("a@{id}"),
-            format!("a:1@{id}"),
-            id,
-            "0f".repeat(32),
-        ] {
+        for name in ["a:V_1.0-x".to_owned(), format!("a@{id}"), format!("a:1@{id}"), id] {
             assert_eq!(with_default_tag(&name), Ok(name));
         }
+        let bare = "0f".repeat(32);
+        assert_eq!(with_default_tag(&bare), Err(ImageNameError::BareId(bare)));
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - A `ReadWriteOnce` disk is attached to one node at a time.
-//! - A disk that is still mounted is detached only if its node is deleted, is out of service, or has been
-//!   down for a long time.
+//! - A disk that is still mounted is detached only if its node is out of service, or has been down or deleted for a
+//!   long time.
 
 use super::disk::Disk;
 use super::users::User;
@@ -203,9 +203,12 @@ fn multi_attach_error(user: &User, others: &[&User]) -> String {
 
 /// How long to wait before rechecking an unused attachment, or `None` if it can be deleted now.
 fn held(observed: &Observed, attachment: &VolumeAttachment) -> Option<Duration> {
-    let node = observed.nodes.get(&attachment.spec.node_name)?;
     let is_long_ago = |since: Timestamp| observed.now.duration_since(since) >= FORCE_DETACH_TIMEOUT;
     let unused_since = observed.unused_since.get(&attachment.spec.node_name).copied();
+    let Some(node) = observed.nodes.get(&attachment.spec.node_name) else {
+        // The machine of a deleted Node may still be running, with the disk mounted.
+        return (!unused_since.is_some_and(is_long_ago)).then_some(RECHECK_INTERVAL);
+    };
     // A node that still reports may be unmounting the disk, so it gets the whole time for that.
     let had_time =
         node_state::has_condition(node, "Ready", "Unknown") || unused_since.is_some_and(is_long_ago);

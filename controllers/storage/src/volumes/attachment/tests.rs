@@ -195,6 +195,18 @@ fn a_volume_is_detached_when_its_node_has_let_it_go_or_is_given_up() {
 }
 
 #[test]
+fn the_machine_of_a_deleted_node_gets_its_time_to_unmount() {
+    for (unused_seconds, is_detached) in [(359, false), (360, true)] {
+        let mut unused = Observed {
+            nodes: BTreeMap::new(),
+            ..observed(&[], &["n1"])
+        };
+        unused.note_unused(&BTreeMap::from([("n1".to_owned(), before(unused_seconds))]));
+        assert_eq!(told(&unused).len(), usize::from(is_detached));
+    }
+}
+
+#[test]
 fn attachments_that_others_have_created_are_not_ours() {
     assert!(is_own(&attachment("n1", json!({}))));
     assert!(!is_own(&attachment(

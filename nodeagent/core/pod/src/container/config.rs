@@ -219,11 +219,15 @@ pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeI
 
 fn wanted_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo) -> LinuxResources {
     let pod = &model.allocated;
+    let class_name = pod
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.priority_class_name.as_deref());
     let mut resources = container_resources(
         pod,
         &container.spec,
         qos_class(&model.pod),
-        is_critical(pod),
+        is_critical(pod) && class_name == Some("system-node-critical"),
         facts.memory_bytes,
     );
     resources.huge_pages = facts.huge_pages.container_limits(pod, &container.spec);

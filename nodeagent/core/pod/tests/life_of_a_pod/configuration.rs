@@ -53,9 +53,12 @@ fn a_containers_annotations_have_its_ports_and_its_hook() {
 }
 
 #[test]
-fn only_a_critical_pod_is_spared_by_the_oom_killer() {
-    for (priority, score) in [(2_000_000_000, -997), (1_000_000_000, 1000)] {
-        let model = Story::new(one(json!({"priority": priority}))).model();
+fn only_a_node_critical_pod_is_spared_by_the_oom_killer() {
+    for (class, score) in [("system-node-critical", -997), ("system-cluster-critical", 1000)] {
+        let model = Story::new(one(
+            json!({"priority": 2_000_000_000, "priorityClassName": class}),
+        ))
+        .model();
         assert_eq!(
             linux_resources(&model, &model.containers[0], &NodeInfo::default()).oom_score_adj,
             score
