@@ -36,12 +36,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     compile(
         "containerd",
         &[
+            "containers.proto",
             "content.proto",
             "diff.proto",
             "images.proto",
             "leases.proto",
             "namespaces.proto",
             "snapshots.proto",
+            "tasks.proto",
             "types.proto",
         ],
     )?;

@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::store::{Put, StoreError, Stored};
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
-use apiserver_core::{ApiError, Resource, metadata, tree};
+use apiserver_core::{ApiError, Reason, Resource, metadata, tree};
 use http::StatusCode;
 use jsontree::Value;
 use kubeview::certificates_v1::CertificateSigningRequest;

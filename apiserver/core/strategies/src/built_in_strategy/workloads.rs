@@ -112,7 +112,7 @@ pub(super) fn note_schedule_change(new: &mut Value, old: &Value, now: &str) {
         false => Some(now),
     };
     if let Some(time) = changed.filter(|time| tree::annotation(new, SCHEDULE_CHANGED) != Some(time)) {
-        tree::set(new, &["metadata", "annotations", SCHEDULE_CHANGED], time.into());
+        tree::set(new, &["metadata", "annotations", SCHEDULE_CHANGED], time);
     }
 }
 
