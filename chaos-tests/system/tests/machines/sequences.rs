@@ -10,9 +10,10 @@ mod credentials;
 mod draw;
 mod model;
 mod rehearsal;
+mod tenants;
 
 use cluster::Cluster;
-use draw::{CI_SEED, Sequence};
+use draw::{CI_SEEDS, Sequence};
 use model::Model;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -23,7 +24,7 @@ const SEQUENCES_PER_CORE: usize = 3;
 
 #[test]
 fn no_action_of_an_operator_harms_the_cluster() {
-    run_all([CI_SEED]);
+    run_all(CI_SEEDS);
 }
 
 mod long {

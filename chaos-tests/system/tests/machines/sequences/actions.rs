@@ -4,7 +4,7 @@ use super::api::text;
 use super::cluster::{CLUSTER_FILE, Cluster, PASSPHRASE, backup_file, word};
 use super::credentials::{Proof, Verdict, api_of, user};
 use super::model::{APPS, Action, App, Holder, Model, Objects, Part, Source, Step, Volume};
-use super::{checks, rehearsal};
+use super::{checks, rehearsal, tenants};
 use http::Method;
 use serde_json::json;
 use std::collections::btree_map::Entry;
@@ -16,6 +16,7 @@ const INCOMPLETE: i32 = 6;
 /// Gives a new cluster what the model begins with.
 pub fn populate(cluster: &mut Cluster, model: &Model) {
     APPS.into_iter().for_each(|app| write(cluster, app, model.step));
+    rehearsal::add_workload(cluster);
     issue_credentials(cluster, model);
 }
 
@@ -31,6 +32,9 @@ pub fn perform(cluster: &mut Cluster, action: Action, before: &Model, after: &Mo
             let code = if is_lossy { INCOMPLETE } else { 0 };
             undo(cluster, &format!("{} -n {app}", object(app, part)), code, after);
         }
+        Action::HandOver(app) => tenants::hand_over(cluster, app),
+        Action::RollBack(app) => tenants::roll_back(cluster, app),
+        Action::Reschedule => reschedule(cluster),
         Action::Retain(volume) => retain(cluster, volume),
         Action::UndoRetain(volume) => {
             undo(
@@ -122,6 +126,16 @@ fn undo(cluster: &Cluster, what: &str, expected: i32, after: &Model) {
 fn apply(cluster: &Cluster, objects: &Objects) {
     cluster.write_cluster_file(objects);
     cluster.server.trireme(&format!("apply -f {CLUSTER_FILE}"));
+}
+
+/// Ends with the schedule of the cluster file.
+fn reschedule(cluster: &Cluster) {
+    cluster.server.trireme("backup schedule --keep 500");
+    cluster.server.trireme("backup schedule --every 7h");
+    let file = cluster.server.trireme("apply --export");
+    let is_whole = file.contains("keep: 500") && file.contains("s3://") == cluster.bucket.is_some();
+    assert!(is_whole, "a flag has reset others of the schedule: {file}");
+    cluster.server.trireme("backup schedule --every 6h --keep 28");
 }
 
 fn rotate_encryption(cluster: &Cluster, old: Option<Step>, objects: &Objects) {

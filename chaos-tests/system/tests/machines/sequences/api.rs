@@ -34,7 +34,7 @@ impl Api {
         }
     }
 
-    /// Sends a request to a path below `/api/v1`.
+    /// Sends a request to a path below `/api/v1`, unless it is absolute.
     pub fn attempt(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<String> {
         let format = if method == Method::PATCH {
             "application/merge-patch+json"
@@ -43,7 +43,11 @@ impl Api {
         };
         let request = http::Request::builder()
             .method(method)
-            .uri(format!("/api/v1/{path}"))
+            .uri(if path.starts_with('/') {
+                path.to_owned()
+            } else {
+                format!("/api/v1/{path}")
+            })
             .header("content-type", format)
             .body(body.map(Value::to_string).unwrap_or_default().into_bytes())?;
         self.runtime

@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use support::Random;
 
 pub const SEEDS: RangeInclusive<u64> = 1..=30;
-pub const CI_SEED: u64 = 13977;
+/// Each has one half of the harmful situations.
+pub const CI_SEEDS: [u64; 2] = [1, 2];
 const STEPS: usize = 10;
 
 pub struct Sequence {
@@ -63,6 +64,7 @@ fn object_actions(model: &Model) -> Choices {
             .is_some_and(|volume| objects.retained.contains(&volume));
         let weight = if is_retained { 12 } else { 3 };
         choices.push((Action::Delete(app, Part::Namespace), weight));
+        choices.push((Action::RollBack(app), 2));
         choices.extend(
             namespace
                 .claim
@@ -78,6 +80,7 @@ fn object_actions(model: &Model) -> Choices {
     }
     for (app, deletion) in &model.history.deletions {
         choices.push((Action::UndoDelete(app, deletion.part), 16));
+        choices.extend((deletion.part == Part::Namespace).then_some((Action::HandOver(app), 12)));
     }
     for volume in &model.history.retentions {
         let weight = if objects.released().contains(volume) {
@@ -93,6 +96,7 @@ fn object_actions(model: &Model) -> Choices {
 fn machine_actions(model: &Model) -> Choices {
     let mut choices = vec![
         (Action::Apply, 4),
+        (Action::Reschedule, 3),
         (Action::RotateAuthorities, 5),
         (Action::RotateEncryption, 5),
         (Action::Revoke(Holder::User), 5),
@@ -128,7 +132,7 @@ fn backup_actions(model: &Model) -> Choices {
 }
 
 mod tests {
-    use super::{Action, CI_SEED, Holder, Model, Part, SEEDS, Sequence, Source};
+    use super::{Action, CI_SEEDS, Holder, Model, Part, SEEDS, Sequence, Source};
 
     /// An action, and the state that it meets.
     type Situation = (&'static str, fn(Action, &Model) -> bool);
@@ -160,6 +164,29 @@ mod tests {
         ("a restore returns a deleted volume", |action, model| {
             let present = &model.stored.objects.claimed() | &model.stored.objects.retained;
             matches!(action, Action::Restore(step) if !model.backups[&step].objects.claimed().is_subset(&present))
+        }),
+    ];
+
+    /// So has each of these, under default settings.
+    const HARMFUL_BY_DEFAULT: [Situation; 4] = [
+        (
+            "a new tenant follows one with a Secret and a volume",
+            |action, model| {
+                let Action::HandOver(app) = action else {
+                    return false;
+                };
+                let taken = model.history.deletions[app].taken;
+                taken.secret.is_some() && taken.claim.is_some()
+            },
+        ),
+        ("a copy has a workload", |action, _| {
+            matches!(action, Action::Rehearse(_))
+        }),
+        ("one flag of the schedule changes", |action, _| {
+            action == Action::Reschedule
+        }),
+        ("a lock moves before an undo", |action, _| {
+            matches!(action, Action::RollBack(_))
         }),
     ];
 
@@ -228,17 +255,21 @@ mod tests {
 
     #[test]
     fn the_seeds_reach_every_risky_situation() {
-        for (name, is_wanted) in HARMFUL.into_iter().chain(FURTHER) {
+        for (name, is_wanted) in HARMFUL.into_iter().chain(HARMFUL_BY_DEFAULT).chain(FURTHER) {
             assert!(SEEDS.into_iter().any(|seed| occurs(seed, is_wanted)), "{name}");
         }
     }
 
     #[test]
-    fn the_seed_of_ci_has_a_bucket_and_all_that_has_done_harm() {
-        let fits = |seed: &u64| {
-            Sequence::draw(*seed).setup.has_bucket
-                && HARMFUL.iter().all(|(_, is_wanted)| occurs(*seed, *is_wanted))
-        };
-        assert!(fits(&CI_SEED), "choose {:?}", (0..100_000).find(fits));
+    fn the_seeds_of_ci_have_a_bucket_and_all_that_has_done_harm() {
+        let halves = CI_SEEDS.into_iter().zip([&HARMFUL[..], &HARMFUL_BY_DEFAULT]);
+        let better = Vec::from_iter(halves.filter_map(|(chosen, situations)| {
+            let fits = |seed: &u64| {
+                situations.iter().all(|(_, is_wanted)| occurs(*seed, *is_wanted))
+                    && Sequence::draw(*seed).setup.has_bucket
+            };
+            (!fits(&chosen)).then(|| (chosen, (0..1_000_000).find(fits)))
+        }));
+        assert_eq!(better, [], "replace these seeds");
     }
 }

@@ -3,7 +3,9 @@
 //! - No action removes a file from a volume. A claim that returns has all its files.
 //! - A restore takes objects and settings back. Revocations stay, and a rotation of the CAs is one.
 //! - A server that has lost its disk knows only what its backup knows.
-//! - A rehearsal changes nothing.
+//! - A rehearsal changes nothing, and runs nothing.
+//! - A namespace's next tenant gets nothing of the former one.
+//! - An undo leaves a program's lock alone.
 //!
 //! Each value, file, key and backup is named after the step that has made it.
 
@@ -29,6 +31,12 @@ pub enum Action {
     Write(App),
     Delete(App, Part),
     UndoDelete(App, Part),
+    /// Gives the name of a deleted namespace to another tenant, who tries to read and to undo its past.
+    HandOver(App),
+    /// Takes a namespace back to before a mistake, while a program moves its lock.
+    RollBack(App),
+    /// Changes one flag of the backup schedule after another.
+    Reschedule,
     /// Sets the reclaim policy `Retain`.
     Retain(Volume),
     UndoRetain(Volume),
@@ -180,7 +188,11 @@ impl Model {
                 *objects = self.backups[&backup].objects.clone();
                 self.history = History::default();
             }
-            Action::Rehearse(_) => {}
+            Action::HandOver(app) => {
+                objects.namespaces.insert(app, Namespace::default());
+                self.history.deletions.remove(app);
+            }
+            Action::Rehearse(_) | Action::RollBack(_) | Action::Reschedule => {}
             Action::RotateAuthorities => {
                 if objects.own_key.is_none() {
                     self.lose_deleted_secrets();

@@ -8,14 +8,38 @@ use http::Method;
 use serde_json::json;
 use test_harness::wait;
 
+const WORKLOAD: &str = "namespaces/default/pods/billing";
+
+/// Creates a pod that only a server can run. The original's server has no node, and a copy's has one.
+pub fn add_workload(cluster: &Cluster) {
+    let api = cluster.api();
+    api.get_until(
+        "a service account",
+        "namespaces/default/serviceaccounts/default",
+        |account| !account.is_null(),
+    );
+    let pod = json!({"metadata": {"name": "billing"}, "spec": {
+        "nodeSelector": {"node-role.kubernetes.io/control-plane": ""},
+        "containers": [{"name": "c", "image": "trireme/hello:1"}],
+    }});
+    api.apply("namespaces/default/pods", &pod);
+}
+
 pub fn rehearse(cluster: &mut Cluster, source: Source, model: &Model) {
     cluster.copy = None;
     let mut copy = cluster
         .lan
         .machine(100 + u8::try_from(model.step).expect("few steps"));
     let restore = cluster.prepare_restore(&copy, source);
-    copy.start_until_ready(&restore);
+    copy.start_until_ready(&restore.replace(" --no-node", ""));
     let api = Api::new(&copy);
+    let workload = api.get_until("a decision on the original's workload", WORKLOAD, |pod| {
+        pod["spec"]["nodeName"].is_string() || pod["status"].to_string().contains("trireme release")
+    });
+    assert!(
+        workload["spec"]["nodeName"].is_null(),
+        "the copy runs the original's workload"
+    );
     let objects = &model.content(source).objects;
     checks::secrets(&api, objects);
 
