@@ -153,6 +153,7 @@ fn subject(spec: SubjectAccessReviewSpec<'_>) -> UserInfo {
         extra: extra
             .map(|(key, values)| (key.to_owned(), owned(values)))
             .collect(),
+        ..UserInfo::default()
     }
 }
 

@@ -80,7 +80,7 @@ pub fn attach(tree: &OwnedFd, target: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Path, fs, link_in};
+    use super::{Path, cover, fs, symlink, within};
     use std::io::{Read as _, Write as _};
     use std::process::{Command, Stdio};
 
@@ -104,7 +104,10 @@ mod tests {
         node.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         let namespace = format!("/proc/{}/ns/mnt", node.id());
         let path = root.path().join("etc/resolv.conf");
-        let linked = link_in(Path::new(&namespace), &path, &root.path().join("own"));
+        let linked = within(Path::new(&namespace), || {
+            cover(&root.path().join("etc"), ".host", |entry| entry != path)?;
+            Ok(symlink(root.path().join("own"), &path)?)
+        });
         assert!(!path.is_symlink());
         for name in files {
             replace(name, &format!("{name} "));

@@ -311,6 +311,7 @@ impl Claims {
                 None => String::new(),
             },
             extra: self.extra(claims)?,
+            ..UserInfo::default()
         };
         let user_json =
             json!({"username": user.username, "uid": user.uid, "groups": user.groups, "extra": user.extra});

@@ -138,6 +138,7 @@ fn owner(
         extra: extra
             .map(|(key, values)| (key.to_lowercase(), owned(values)))
             .collect(),
+        ..UserInfo::default()
     };
     Ok(Some((user, good_for)))
 }

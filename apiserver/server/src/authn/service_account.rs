@@ -90,6 +90,7 @@ pub(super) async fn authenticate(
         uid: account.uid.clone(),
         groups: service_account_groups(namespace),
         extra,
+        ..UserInfo::default()
     };
     Ok(Some((user, common)))
 }

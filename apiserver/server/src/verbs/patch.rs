@@ -10,7 +10,6 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, Resource};
 use jsontree::Value;
-use kubeview::{Object, View};
 
 pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -> Result<Response, ApiError> {
     let kind = PatchType::from_media_type(&call.content_type(), resource)?;
@@ -34,7 +33,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
         if current.is_none() && !(kind == PatchType::Apply && main) {
             return Err(ApiError::not_found(&group_resource, &name));
         }
-        let mut next = patcher.next(current, resource, &view, &mut warnings)?;
+        let next = patcher.next(current, resource, &view, &mut warnings)?;
         if current.is_none() {
             check_name(&next.object, &name)?;
         }

@@ -7,7 +7,7 @@
 //! `trireme stop`, those with `OnFailure` resume too.
 
 use crate::pod::{PodManager, PodView};
-use nodeagent_core::{SHUT_DOWN, Shutdown, is_critical};
+use nodeagent_core::{SHUT_DOWN, is_critical};
 use nodeagent_server_runtime::context::Context;
 use std::sync::Arc;
 use std::time::Duration;

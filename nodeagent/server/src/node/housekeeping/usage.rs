@@ -98,7 +98,7 @@ impl PodFiles {
                 empty
                     .medium
                     .as_deref()
-                    .is_none_or(nodeagent_core::Medium::is_disk)
+                    .is_none_or(str::is_empty)
             })
         });
         let mut files = Self {
