@@ -45,10 +45,7 @@ pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::
                 cluster_record::refresh(&options.target.pki).await;
                 Ok(())
             }
-            Command::Token(TokenCommand::Generate { for_server }) => {
-                println!("{}", Token::prepare(&Env::production().random, for_server).text());
-                Ok(())
-            }
+            Command::Token(TokenCommand::Generate { for_server, from }) => generate_token(for_server, from),
             Command::Token(TokenCommand::List(target)) => list_tokens(&target, output, local).await,
             Command::Token(TokenCommand::Delete { id, target }) => {
                 tokens::delete(&administrator(&target, local)?, &id).await?;
@@ -112,6 +109,25 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
     };
     let token = Token::new(&env.random, hash, true);
     tokens::put(&client, &env.random, &token, right, hours, Some(&source)).await?;
+    println!("{}", token.text());
+    Ok(())
+}
+
+fn generate_token(is_for_servers: bool, from: Option<Token>) -> anyhow::Result<()> {
+    let random = Env::production().random;
+    let token = match from {
+        _ if is_for_servers => Token::prepare(&random, true),
+        Some(from) => from
+            .derive_for_nodes(&random)
+            .ok_or_else(|| anyhow::anyhow!("--from needs a token for servers"))?,
+        None => {
+            eprintln!(
+                "warning: whoever has this token can pose as the cluster to machines that join with it; set \
+                 TRIREME_SERVER_TOKEN to derive one that can't"
+            );
+            Token::prepare(&random, false)
+        }
+    };
     println!("{}", token.text());
     Ok(())
 }

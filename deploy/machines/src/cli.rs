@@ -257,6 +257,9 @@ pub enum TokenCommand {
         /// Generate a token for servers
         #[arg(long = "server")]
         for_server: bool,
+        /// The cluster's token for servers. A token for nodes that is derived from it can't pose as the cluster
+        #[arg(long, value_name = "TOKEN", env = "TRIREME_SERVER_TOKEN", hide_env_values = true, value_parser = TokenParser)]
+        from: Option<Token>,
     },
     /// List tokens
     List(Target),

@@ -88,7 +88,7 @@ impl UnverifiedServer {
     pub fn authority_for(&self, token: &Token) -> anyhow::Result<String> {
         let names = self.names();
         let mut hashes = self.chain.iter().filter_map(|der| hash_of(der).ok());
-        let proven = hashes.find(|hash| names.contains(&token.proof(hash)));
+        let proven = hashes.find(|hash| names.iter().any(|name| token.accepts(name, hash)));
         self.authority(proven.as_ref().unwrap_or(&token.authority))
     }
 
@@ -221,9 +221,10 @@ mod tests {
         let (_directory, pki) = keys();
         let (_other_directory, impostor) = keys();
         let mut names = trireme_config::pki::Names::from_addresses(&[]);
-        names
-            .own
-            .push(ours.proof(&authority_hash(&pki.ca().unwrap()).unwrap()));
+        names.own.push(
+            ours.proof(&authority_hash(&pki.ca().unwrap()).unwrap(), &[])
+                .unwrap(),
+        );
         // The impostor has copied the proof, which is public.
         for (pki, token, is_accepted) in [
             (&pki, &ours, true),

@@ -33,8 +33,14 @@ pub fn describe(machines: &[Machine], settings: &str) {
 }
 
 pub fn generate_tokens(machine: &Machine) -> Tokens {
-    let [server, node] =
-        ["token generate --server", "token generate"].map(|line| machine.trireme(line).trim().to_owned());
+    let generate = |flags: &str| {
+        machine
+            .trireme(&format!("token generate {flags}"))
+            .trim()
+            .to_owned()
+    };
+    let server = generate("--server");
+    let node = generate(&format!("--from {server}"));
     Tokens { node, server }
 }
 

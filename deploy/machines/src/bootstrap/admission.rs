@@ -3,6 +3,7 @@
 use crate::cli::Init;
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
+use anyhow::Context as _;
 use support::Env;
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
@@ -19,7 +20,15 @@ const PREPARED: &str = "/registry/trireme/prepared-tokens/";
 /// Returns the names that the first server's certificate needs for the prepared tokens.
 pub fn proofs(options: &Init, pki: &Pki) -> anyhow::Result<Vec<String>> {
     let hash = authority_hash(&pki.ca()?)?;
-    Ok(options.tokens.iter().map(|token| token.proof(&hash)).collect())
+    let proof = |token: &Token| {
+        token.proof(&hash, &options.tokens).with_context(|| {
+            format!(
+                "token {} needs the token for servers from which `trireme token generate` has derived it",
+                token.id
+            )
+        })
+    };
+    options.tokens.iter().map(proof).collect()
 }
 
 /// Registers the prepared tokens, or else creates new ones. Returns what to tell the user.
