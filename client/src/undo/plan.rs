@@ -103,6 +103,7 @@ impl Plan {
             Fate::Refused(reason) => return self.refused.push(format!("{label}: {reason}")),
             Fate::Written(action, object) => (action, object),
         };
+        let is_confidential = case.story.iter().any(|entry| entry.without_values);
         match (&action, built_in_kind(earlier)) {
             (Action::Update(_), _) => self.notes.extend(helm::reminder(earlier)),
             (Action::Create, "Namespace" | "CustomResourceDefinition") if case.role == Role::Dependent => {

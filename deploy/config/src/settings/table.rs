@@ -2,7 +2,7 @@
 
 use super::Mutability::{self, ByCommand, Fixed, Free, Growing, Guarded, Kept, Merged};
 use super::Range::{
-    self, Address, Any, Folder, Host, Https, Log, Number, OffOr, OneOf, Reservation, Size, Threshold, Time,
+    self, Address, Any, Folder, Host, Https, Log, Number, OffOr, OneOf, Reservation, Size, Threshold, Time, TrustedFolder,
     Usually,
 };
 use super::Restored::{self, Anew, Backup, Dropped, Machine};
