@@ -188,8 +188,11 @@ impl Operator {
     fn recover(&self) -> Result<(), Violation> {
         let config = member_config(&self.site.hardware[self.survivor]);
         let recovered = kvstore_server::recover(&config, &self.env, |succession| {
-            let followed = (!self.is_stacked()).then_some(succession.replaced.0);
-            vec![apiserver_server::store_record(succession.cluster.0, followed)]
+            vec![apiserver_server::store_record(
+                succession.cluster.0,
+                succession.replaced.0,
+                !self.is_stacked(),
+            )]
         });
         let recovered =
             recovered.map_err(|error| Violation::crash("a store can be recovered", error.to_string()))?;

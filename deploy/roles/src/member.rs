@@ -71,12 +71,7 @@ pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     // If the store runs on dedicated machines, record the former cluster id too, so that the existing API
     // servers may keep using the recovered store. API servers that ran their own member of the former store
     // must not use it.
-    let stamp = |ids: Succession| {
-        vec![store_record(
-            ids.cluster.0,
-            server.store_only.then_some(ids.replaced.0),
-        )]
-    };
+    let stamp = |ids: Succession| vec![store_record(ids.cluster.0, ids.replaced.0, server.store_only)];
     Ok(recover(
         &configuration::member(server)?,
         &Env::production(),

@@ -23,6 +23,7 @@ mod events;
 mod informer;
 mod lanes;
 mod queue;
+mod replaced_stores;
 mod request_error;
 mod server_discovery;
 mod servers;
@@ -46,6 +47,7 @@ pub use informer::{
 pub use kubekinds::from_value;
 pub use lanes::Lanes;
 pub use queue::{Measured, Processing, Queue, QueueMeters};
+pub use replaced_stores::ReplacedStores;
 pub use request_error::{RequestError, error_message};
 pub use servers::Servers;
 pub use status::status_patch;

@@ -1,6 +1,7 @@
 //! The list of API servers. It is updated at run time, so clients keep working even if all the configured
 //! servers are replaced.
 
+use crate::replaced_stores::ReplacedStores;
 use parking_lot::RwLock;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ struct Inner {
     /// The configured servers. They are used at first, and whenever no discovered server responds.
     first: Vec<String>,
     learned: RwLock<Vec<String>>,
+    replaced_stores: ReplacedStores,
 }
 
 impl Servers {
@@ -20,7 +22,13 @@ impl Servers {
         Self(Arc::new(Inner {
             first,
             learned: RwLock::default(),
+            replaced_stores: ReplacedStores::default(),
         }))
+    }
+
+    /// Returns the stores whose servers the client doesn't use.
+    pub fn replaced_stores(&self) -> &ReplacedStores {
+        &self.0.replaced_stores
     }
 
     /// Replaces the discovered servers. An empty list is ignored, because at least the server

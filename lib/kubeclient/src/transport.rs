@@ -299,6 +299,11 @@ impl Transport {
         match result {
             Ok(Ok(response)) => {
                 self.0.outage.responded(connection.server());
+                self.0
+                    .handle
+                    .servers()
+                    .replaced_stores()
+                    .learn_from(response.headers());
                 Ok(response)
             }
             Ok(Err(error)) => Err(error),
@@ -338,6 +343,7 @@ impl Transport {
 
     fn identify(&self, headers: &mut HeaderMap) {
         headers.insert(USER_AGENT, self.0.user_agent.clone());
+        self.0.handle.servers().replaced_stores().name_in(headers);
         if let Some(authorization) = &self.0.handle.active().credentials.authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }

@@ -12,6 +12,7 @@ use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Writer};
 use nodeagent_core::{DnsRedirect, DnsSettings, Registries, trim_service};
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::NodeHost;
+use nodeagent_server_host::known_servers;
 use nodeagent_server_host::tasks::{self, supervised};
 use nodeagent_server_network::cluster_dns;
 use nodeagent_server_network::disabled_parts;
@@ -217,6 +218,16 @@ impl NodeAgent {
         };
         let api = config.api_client(credentials.clone());
         let connections = Arc::new(Connections::new(&env, api, client_layer)?);
+        match host
+            .load_state(&known_servers::replaced_stores(&config.data_dir))
+            .await
+        {
+            Ok(ids) => connections
+                .servers()
+                .replaced_stores()
+                .add(ids.unwrap_or_default()),
+            Err(error) => tracing::warn!(%error, "failed to load the list of replaced stores"),
+        }
         let client = connections.client();
         let services: Informer<Service> = Informer::all_with(Api::all(client.clone()), &env, trim_service);
         let resolv = node::name_servers(&config, host.as_ref())
@@ -443,7 +454,7 @@ impl NodeAgent {
 async fn watch_api_servers(context: Arc<Context>, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
     let keep = async {
-        let file = nodeagent_server_host::known_servers::file(&context.config.data_dir);
+        let file = known_servers::file(&context.config.data_dir);
         while list.changed().await.is_ok() {
             let servers: Vec<String> = list.borrow_and_update().clone();
             if let Err(error) = context.host.save_state(&file, &servers).await {
@@ -456,7 +467,23 @@ async fn watch_api_servers(context: Arc<Context>, slices: Arc<Informer<EndpointS
         context.connections.learn(list);
         learned.send_replace(list.to_vec());
     });
-    tokio::join!(follow, keep);
+    tokio::join!(follow, keep, keep_replaced_stores(&context));
+}
+
+async fn keep_replaced_stores(context: &Context) {
+    let file = known_servers::replaced_stores(&context.config.data_dir);
+    let mut ids = Vec::new();
+    loop {
+        ids = context
+            .connections
+            .servers()
+            .replaced_stores()
+            .other_than(&ids)
+            .await;
+        if let Err(error) = context.host.save_state(&file, &ids).await {
+            tracing::warn!(%error, "failed to save the list of replaced stores");
+        }
+    }
 }
 
 async fn forever(task: impl Future<Output = ()>) -> anyhow::Result<()> {

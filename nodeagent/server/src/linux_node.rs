@@ -162,6 +162,7 @@ fn keep_foreign_state(data_dir: &Path) -> io::Result<()> {
     foreign_files::keep_state(&image_records::file(data_dir))?;
     foreign_files::keep_state(&disabled_parts::file(data_dir))?;
     foreign_files::keep_state(&known_servers::file(data_dir))?;
+    foreign_files::keep_state(&known_servers::replaced_stores(data_dir))?;
     foreign_files::keep_state(&network_policy::scopes::file(data_dir))
 }
 

@@ -2,7 +2,7 @@
 
 use super::dispatch::{dispatch, find_route};
 use super::load;
-use super::preconditions::{FENCE, require_store, term_of};
+use super::preconditions::{FENCE, REPLACED, require_current_store, require_store, term_of};
 use super::warnings::add_warnings;
 use crate::access::authorize;
 use crate::audit::{AuditLog, AuditedRequest, Hung, Record};
@@ -265,6 +265,7 @@ impl HandlerChain {
         if let Some(response) = crate::console::file(&parts) {
             return Ok(response);
         }
+        require_current_store(&self.state, &parts)?;
         let user = self.identify(&peer, &mut parts, &info, request_state).await?;
         if info.path == crate::console::TOKEN_PATH
             && parts.method == Method::DELETE
@@ -560,6 +561,14 @@ impl Handler for HandlerChain {
             response
                 .headers_mut()
                 .insert(FENCE, HeaderValue::from_static("v1"));
+        }
+        if let Some(Ok(ids)) = self
+            .state
+            .store
+            .predecessors()
+            .map(HeaderValue::from_maybe_shared)
+        {
+            response.headers_mut().insert(REPLACED, ids);
         }
         if let Some(TransportSecurity(directives)) = &self.http.transport_security {
             response

@@ -15,6 +15,27 @@ use std::sync::Arc;
 /// The fencing header. In a request, it names the leader's term on which the writes depend.
 /// In a response, it signals that this server supports fencing.
 pub(super) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
+/// The IDs of replaced stores. A response names those that this server knows, and a request those that its client knows.
+pub(super) const REPLACED: HeaderName = HeaderName::from_static("trireme-replaced");
+
+/// Refuses a client that knows this server's store to be a former one. It would act on outdated objects.
+pub(super) fn require_current_store(state: &State, parts: &Parts) -> Result<(), ApiError> {
+    let Some(replaced) = parts.headers.get(REPLACED).and_then(|ids| ids.to_str().ok()) else {
+        return Ok(());
+    };
+    let own = state.store.cluster();
+    if own.is_none()
+        || !replaced
+            .split(' ')
+            .any(|id| u64::from_str_radix(id, 16).ok() == own)
+    {
+        return Ok(());
+    }
+    Err(ApiError::service_unavailable(
+        "this server has the store that a restore or a quorum reset has replaced; join it again, or run \
+         `trireme server reset-quorum` on it to go back to its data",
+    ))
+}
 
 /// Waits for stale caches to recover, or rejects the request.
 /// Authorization and admission depend on these caches.

@@ -95,6 +95,11 @@ impl StoreClient {
         self.endpoints.cluster()
     }
 
+    /// Returns the IDs of the stores that a restore or a quorum reset has replaced with this one, as words.
+    pub(crate) fn predecessors(&self) -> Option<Bytes> {
+        self.endpoints.predecessors()
+    }
+
     /// Subscribes to the number of times that the store's revision has gone back, as after a restore that
     /// kept the cluster ID. What was read before such a time may never have happened.
     pub(crate) fn rewinds(&self) -> watch::Receiver<u64> {

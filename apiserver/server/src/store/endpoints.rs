@@ -244,6 +244,10 @@ impl Endpoints {
         self.known().map(|identity| identity.cluster)
     }
 
+    pub(super) fn predecessors(&self) -> Option<Bytes> {
+        super::identity::predecessors(&self.known()?.record)
+    }
+
     /// Returns the highest revision that the store is known to have reached.
     pub(super) fn newest_revision(&self) -> i64 {
         self.newest_revision.load(Ordering::Relaxed)

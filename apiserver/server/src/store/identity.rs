@@ -12,6 +12,7 @@
 //!
 //! This module does no I/O; [`super::endpoints`] does.
 
+use bytes::Bytes;
 use proto::etcdserverpb::PutRequest;
 
 /// The key of the identity record. It is below `/registry/`, because the store's user may be confined to that
@@ -24,14 +25,29 @@ const LINEAGE: usize = 16;
 /// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that
 /// store serves, so that writes of API servers that still expect the former store fail.
 ///
-/// The API servers of the store `followed_from` switch to the recovered one.
+/// If `is_followed`, the API servers of the store `replaced` switch to the recovered one.
 /// All others reject it until they are restarted.
-pub fn store_record(cluster: u64, followed_from: Option<u64>) -> PutRequest {
+pub fn store_record(cluster: u64, replaced: u64, is_followed: bool) -> PutRequest {
+    // [`ids`] stops at this word, but nodes learn from it which store they must no longer use.
+    let value = match is_followed {
+        true => record(cluster, &[replaced]),
+        false => format!("{} replaces {replaced:016x}", record(cluster, &[])),
+    };
     PutRequest {
         key: KEY.into(),
-        value: record(cluster, followed_from.as_slice()).into(),
+        value: value.into(),
         ..PutRequest::default()
     }
+}
+
+/// Returns the part of a record with the IDs of the stores that this one has replaced, if there are any.
+pub(super) fn predecessors(record: &Bytes) -> Option<Bytes> {
+    let (space, _) = record
+        .iter()
+        .enumerate()
+        .filter(|(_, byte)| **byte == b' ')
+        .nth(1)?;
+    Some(record.slice(space + 1..))
 }
 
 /// Formats the record: the format version, the store's cluster ID, and its IDs before earlier restores.
@@ -228,10 +244,10 @@ mod tests {
 
     #[test]
     fn a_recovery_decides_whether_the_former_api_servers_follow() {
-        let recovered = |followed_from| [store(2, 2, &ids(&store_record(2, followed_from).value), true)];
-        assert_eq!(chosen(&recovered(Some(1)), 3, Some(1)), Ok(2));
-        assert_eq!(chosen(&recovered(None), 3, Some(1)), Err(Undecided::Foreign(2)));
-        assert_eq!(chosen(&recovered(None), 3, Some(2)), Ok(2));
+        let recovered = |is_followed| [store(2, 2, &ids(&store_record(2, 1, is_followed).value), true)];
+        assert_eq!(chosen(&recovered(true), 3, Some(1)), Ok(2));
+        assert_eq!(chosen(&recovered(false), 3, Some(1)), Err(Undecided::Foreign(2)));
+        assert_eq!(chosen(&recovered(false), 3, Some(2)), Ok(2));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A store loses its quorum, and its survivors have different writes.
 
 use crate::founding::{init, lan};
-use test_harness::wait;
+use test_harness::{Machine, wait};
 
 #[test]
 fn no_repair_deletes_the_writes_that_only_one_survivor_has() {
@@ -42,4 +42,40 @@ fn no_repair_deletes_the_writes_that_only_one_survivor_has() {
     let token = behind.trireme("token create --server");
     ahead.start_until_ready(&join(token.trim(), &behind.address));
     assert!(ahead.path("/var/lib/trireme-server/damaged-1/CURRENT").exists());
+}
+
+#[test]
+fn a_node_that_has_seen_the_recovered_store_refuses_the_former_one() {
+    const DATA: &str = "/var/lib/trireme-server";
+    let lan = lan();
+    let [mut server, mut worker] = [1, 2].map(|number| lan.machine(number));
+    let token = init(&mut server, "--no-node").node;
+    worker.start_until_ready(&format!("join {} --token {token}", server.address));
+    let reset = |server: &mut Machine| {
+        server.trireme("server reset-quorum");
+        server.start_until_ready("init");
+    };
+    server.stop();
+    server.sh(&format!("cp -a {DATA} /var/backups/former"));
+    reset(&mut server);
+    let saved = worker.path("/var/lib/trireme-agent/replaced-stores.json");
+    wait("the worker's record", || {
+        saved.exists().then_some(()).ok_or("none".to_owned())
+    });
+
+    worker.stop();
+    server.stop();
+    server.wipe(DATA);
+    server.sh(&format!("cp -a /var/backups/former/. {DATA}"));
+    server.start_until_ready("init");
+    server.kubectl("run outdated --image=trireme/hello:1 --overrides={\"spec\":{\"tolerations\":[{\"operator\":\"Exists\"}]}}");
+    worker.start("join");
+    worker.logs("a restore or a quorum reset has replaced");
+    let phase = "get pod outdated -o jsonpath={.status.phase}";
+    assert_eq!(server.kubectl(phase), "Pending");
+
+    // The operator chooses the former data after all.
+    server.stop();
+    reset(&mut server);
+    server.kubectl_until(phase, |phase| phase == "Running");
 }

@@ -314,8 +314,8 @@ const UNREADABLE_REVOCATIONS: &str = "WARNING: the list of revocations is damage
                                       again; check `trireme keys revoked`, or run `trireme keys rotate`";
 const UNREADABLE_SCHEDULE: &str = "WARNING: the schedule of backups is damaged, or comes from a later release; set \
                                    it again with `trireme backup schedule` and --key-file";
-const FORMER_SERVERS: &str = "WARNING: the nodes still trust the former servers; keep those switched off until you \
-                              have run `trireme keys rotate`";
+const FORMER_SERVERS: &str = "WARNING: the former servers have the former data and valid keys; keep them switched off \
+                              until they have joined again";
 const COPY_REMARKS: [&str; 2] = [
     "a copy has its own CAs, and can't reach the original's nodes; `backup restore --take-over` replaces a \
      lost cluster",

@@ -43,6 +43,7 @@ pub const DATA_ENTRIES: &[&str] = &[
     "image-access.json",
     "pod-network.json",
     "policy-scopes.json",
+    "replaced-stores.json",
     "wireguard-peers.json",
     // An interrupted write of an earlier release leaves one of these.
     "servers.next",

@@ -14,6 +14,14 @@ pub fn file(data_dir: &Path) -> Checkpoint<Vec<String>> {
     )
 }
 
+/// The IDs of the stores whose servers the agent no longer uses.
+pub fn replaced_stores(data_dir: &Path) -> Checkpoint<Vec<u64>> {
+    Checkpoint::new(
+        data_dir.join("replaced-stores.json"),
+        "the agent rebuilds it when a server responds",
+    )
+}
+
 /// Returns the saved servers. Damage is only logged, because the servers in the agent's flags may respond.
 pub fn load(data_dir: &Path) -> Vec<String> {
     let saved = file(data_dir).load().unwrap_or_else(|error| {

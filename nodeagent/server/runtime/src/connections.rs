@@ -105,6 +105,10 @@ impl Connections {
         }
         let (client, handle) = kubeclient::replaceable_client(&self.env, &further.config)?;
         handle.servers().learn(further.learned.clone());
+        handle
+            .servers()
+            .replaced_stores()
+            .add(self.servers().replaced_stores().ids());
         handle.set_one_of_many(further.is_one_of_many);
         let client = (self.layer)(client);
         let connection = Arc::new(Connection { client, handle });
