@@ -70,5 +70,7 @@ pub fn each_node_has_its_own(world: &World) {
         assert!(refusal.contains("Read-only"), "{refusal}");
     }
     world.kubectl(&["delete", "daemonset/files", "--cascade=foreground"]);
-    disk::remove_tree(&of_host).expect("removed");
+    fs::remove_file(of_host.join("member"))
+        .and_then(|()| fs::remove_dir(&of_host))
+        .expect("removed");
 }
