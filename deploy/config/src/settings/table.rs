@@ -2,8 +2,8 @@
 
 use super::Mutability::{self, ByCommand, Fixed, Free, Growing, Guarded, Kept, Merged};
 use super::Range::{
-    self, Address, Any, Folder, Host, Https, Log, Number, OffOr, OneOf, Reservation, Size, Threshold, Time, TrustedFolder,
-    Usually,
+    self, Address, Any, Folder, Host, Https, Log, Number, OffOr, OneOf, Reservation, Size, Threshold, Time,
+    TrustedFolder, Usually,
 };
 use super::Restored::{self, Anew, Backup, Dropped, Machine};
 use super::Scope::{self, Both, Directory, Nodes, Own, Servers};

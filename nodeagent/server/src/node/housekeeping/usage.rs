@@ -94,12 +94,7 @@ impl PodFiles {
         let model = &view.model;
         let on_disk = model.volumes().filter(|volume| {
             let empty = volume.empty_dir.as_ref();
-            empty.is_some_and(|empty| {
-                empty
-                    .medium
-                    .as_deref()
-                    .is_none_or(str::is_empty)
-            })
+            empty.is_some_and(|empty| empty.medium.as_deref().is_none_or(str::is_empty))
         });
         let mut files = Self {
             mounted: mounted_files(context, &model.uid).await,
