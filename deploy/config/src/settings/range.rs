@@ -14,9 +14,9 @@ const MIN_BYTES: i64 = 1_000_000;
 const MAX_RESERVED_CPUS: i64 = 64;
 /// A higher threshold was meant as the share that is used.
 const MAX_PERCENT: f64 = 50.0;
-/// A log in these would damage a file, or fail.
 /// Every user can create entries in these.
 const PUBLIC_DIRECTORIES: [&str; 5] = ["/dev/shm", "/run/lock", "/tmp", "/var/lock", "/var/tmp"];
+/// A log in these would damage a file, or fail.
 const SYSTEM_DIRECTORIES: [&str; 9] = [
     "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/sbin", "/sys", "/usr",
 ];

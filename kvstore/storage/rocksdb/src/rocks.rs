@@ -426,7 +426,10 @@ fn total(db: &DB, property: &str) -> u64 {
 
 /// RocksDB's C interface reports the cause of an error only as text.
 fn is_disk_full(error: &rocksdb::Error) -> bool {
-    error.as_ref().contains("No space left on device")
+    // glibc and musl word `EDQUOT` differently.
+    ["No space left on device", "Disk quota exceeded", "Quota exceeded"]
+        .iter()
+        .any(|cause| error.as_ref().contains(cause))
 }
 
 /// The error that a write would get if it couldn't wait.
