@@ -1,10 +1,11 @@
 //! The objects below one prefix of an S3 bucket. Errors never contain a signature or a token.
 //!
-//! Providers differ in the style of their URLs, and in whether they demand or refuse checksums.
-//! Their responses decide both, so neither is a setting.
+//! Providers differ in the style of their URLs, and in whether they demand or refuse checksums. A bucket's policy may
+//! demand server-side encryption. The responses decide all of these, so none is a setting.
 
 mod address;
 mod credentials;
+mod form;
 mod refusal;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -15,8 +16,9 @@ pub use credentials::Credentials;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use form::Form;
 use futures::TryStreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt as _, RetryConfig};
@@ -27,7 +29,6 @@ use std::fs::File;
 use std::io::{self, Seek as _, Write};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use support::{Env, Network};
 use tokio::time::timeout;
@@ -60,8 +61,9 @@ pub struct Version {
 
 pub struct Bucket {
     client: AmazonS3,
-    with_checksums: AmazonS3,
-    takes_checksums: AtomicBool,
+    builder: AmazonS3Builder,
+    /// The form of the last write that succeeded.
+    form: parking_lot::Mutex<Form>,
     prefix: String,
     /// `s3://BUCKET/PREFIX`
     pub url: String,
@@ -115,8 +117,8 @@ impl Bucket {
             let builder = builder.clone().with_endpoint(base);
             anyhow::Ok(Self {
                 client: builder.clone().build()?,
-                with_checksums: builder.with_checksum_algorithm(Checksum::SHA256).build()?,
-                takes_checksums: AtomicBool::new(true),
+                builder,
+                form: parking_lot::Mutex::default(),
                 prefix: address.prefix.clone(),
                 url: s3.url.trim_end_matches('/').to_owned(),
             })
@@ -194,28 +196,21 @@ impl Bucket {
             .await
     }
 
-    /// Runs `send`. If the server rejects the request's form, it tries the other choice about checksums.
+    /// Runs `send`. If the server rejects the request, it tries the forms that the rejection may ask for.
     async fn write<F>(&self, name: &str, send: impl Fn(AmazonS3) -> F) -> anyhow::Result<()>
     where
         F: Future<Output = anyhow::Result<()>>,
     {
-        let client = |checksums| {
-            if checksums {
-                &self.with_checksums
-            } else {
-                &self.client
+        let form = *self.form.lock();
+        let Err(error) = send(form.client(&self.builder)?).await else {
+            return Ok(());
+        };
+        let status = error.downcast_ref().map(|refusal: &Refusal| refusal.status);
+        for other in status.map(|status| form.alternatives(status)).unwrap_or_default() {
+            if send(other.client(&self.builder)?).await.is_ok() {
+                *self.form.lock() = other;
+                return Ok(());
             }
-        };
-        let checksums = self.takes_checksums.load(Relaxed);
-        let Err(error) = send(client(checksums).clone()).await else {
-            return Ok(());
-        };
-        let status = error
-            .downcast_ref()
-            .map(|refusal: &Refusal| refusal.status.as_u16());
-        if matches!(status, Some(400 | 501)) && send(client(!checksums).clone()).await.is_ok() {
-            self.takes_checksums.store(!checksums, Relaxed);
-            return Ok(());
         }
         Err(error.context(self.failed("write", name)))
     }

@@ -93,6 +93,24 @@ async fn a_server_may_refuse_checksums_and_the_path_style() {
 }
 
 #[tokio::test]
+async fn a_policy_may_demand_server_side_encryption() {
+    for demanded in ["AES256", "aws:kms"] {
+        let mock = Mock::on_loopback();
+        let bucket = open(&mock).await.unwrap();
+        mock.intercept(move |request| {
+            let named = request.headers.get("x-amz-server-side-encryption");
+            (request.is_write() && named.is_none_or(|named| named != demanded))
+                .then(|| Response::error(403, "AccessDenied", ""))
+        });
+        bucket.put("first", "x".into()).await.unwrap();
+        let before = mock.requests().len();
+        bucket.put("second", "y".into()).await.unwrap();
+        assert_eq!(mock.objects()["b/p/second"], b"y");
+        assert_eq!(mock.requests().len() - before, 2, "one write and one read");
+    }
+}
+
+#[tokio::test]
 async fn an_error_has_the_message_and_the_region_but_no_token() {
     let mock = Mock::on_loopback();
     let bucket = open(&mock).await.unwrap();
