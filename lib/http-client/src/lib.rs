@@ -17,8 +17,8 @@ pub use url::{InvalidUrl, Url};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{
-    ACCEPT, CONNECTION, CONTENT_LENGTH, HOST, LOCATION, REFERER, TRAILER, TRANSFER_ENCODING, UPGRADE,
-    USER_AGENT,
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, LOCATION, REFERER, TRAILER, TRANSFER_ENCODING,
+    UPGRADE, USER_AGENT,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
@@ -174,17 +174,20 @@ pub async fn probe(dial: &Dial<'_>, url: &mut Url, headers: HeaderMap) -> Result
     follow(dial, Scope::Host { alpn }, url, headers).await
 }
 
-/// Fetches a public document of at most `limit` bytes, through the environment's proxy.
+/// Fetches a document of at most `limit` bytes, through the environment's proxy.
 /// It follows redirects to any host. Unlike Go, it refuses those to plain HTTP.
+/// Only the host of `url` gets the `bearer` token.
 pub async fn fetch(
     net: &dyn Network,
     tls: &ClientTls,
     url: &str,
+    bearer: Option<&str>,
     limit: usize,
 ) -> Result<Vec<u8>, HttpError> {
     let dial = move |address: String| async move { dial_https(net, &address).await }.boxed();
     let mut url = Url::parse(url)?;
-    let headers = headers(&[], "trireme")?;
+    let authorization = bearer.map(|token| (AUTHORIZATION.to_string(), format!("Bearer {token}")));
+    let headers = headers(authorization.as_slice(), "trireme")?;
     let response = follow(&dial, Scope::Verified(tls), &mut url, headers).await?;
     if !response.status().is_success() {
         return Err(HttpError::Status(response.status()));
@@ -241,6 +244,9 @@ async fn follow(
         };
         // The body of a redirect doesn't matter, even if it is incomplete.
         let _ = response.text().await;
+        if matches!(scope, Scope::Verified(_)) && next.address() != url.address() {
+            headers.remove(AUTHORIZATION);
+        }
         if url::is_absolute(&location) {
             headers.remove(HOST);
         }

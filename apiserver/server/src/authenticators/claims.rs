@@ -275,9 +275,16 @@ impl Claims {
         Ok(())
     }
 
-    /// Validates the claims and returns their user, or the reason for rejecting them.
-    /// `now` is in Unix seconds.
-    pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, ClaimsError> {
+    /// The claim that holds the groups, unless an expression computes them.
+    pub(super) fn groups_claim(&self) -> Option<&str> {
+        match self.groups.as_ref()? {
+            Source::Claim { name, .. } => Some(name),
+            Source::Expression(_) => None,
+        }
+    }
+
+    /// Checks the token's lifetime and audience. `now` is in Unix seconds.
+    pub(super) fn check_validity(&self, claims: &Value, now: i64) -> Result<(), ClaimsError> {
         let expires = time(claims, "exp")?.ok_or(ClaimsError::NoExpiry)?;
         if now >= expires {
             return Err(ClaimsError::Expired);
@@ -289,6 +296,13 @@ impl Claims {
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
             return Err(ClaimsError::Audiences(audiences));
         }
+        Ok(())
+    }
+
+    /// Validates the claims and returns their user, or the reason for rejecting them.
+    /// `now` is in Unix seconds.
+    pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, ClaimsError> {
+        self.check_validity(claims, now)?;
         for (claim, value) in &self.required {
             if tree::text(claims, &[claim]) != value {
                 return Err(ClaimsError::Required {

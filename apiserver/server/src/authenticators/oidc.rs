@@ -4,14 +4,15 @@
 
 use super::claims::Claims;
 use super::configuration::Jwt;
-use super::issuer_keys::{IssuerKeys, KeySet};
+use super::issuer_keys::{IssuerKeys, KeySet, Signed};
 use crate::user::UserInfo;
 use anyhow::Context as _;
 use apiserver_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsontree::Value;
-use jwt::Algorithm;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio::time::Instant;
@@ -21,19 +22,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Anybody can send a bad token, so at most one rejection is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// The accepted signature algorithms. All are asymmetric, because a symmetric key that verifies
-/// could also sign.
-const ALGORITHMS: [Algorithm; 9] = [
-    Algorithm::RS256,
-    Algorithm::RS384,
-    Algorithm::RS512,
-    Algorithm::PS256,
-    Algorithm::PS384,
-    Algorithm::PS512,
-    Algorithm::ES256,
-    Algorithm::ES384,
-    Algorithm::EdDSA,
-];
 
 /// The settings of an OIDC issuer: which tokens are accepted, and how their claims map to a user.
 #[derive(Debug, Clone)]
@@ -64,6 +52,8 @@ pub(crate) struct Oidc {
     tls: ClientTls,
     env: Env,
     keys: IssuerKeys,
+    /// The keys of those that have signed distributed claims. Only endpoints in verified tokens name them.
+    other_keys: parking_lot::Mutex<BTreeMap<String, Arc<IssuerKeys>>>,
     /// When a rejection was last logged.
     logged: parking_lot::Mutex<Option<Instant>>,
 }
@@ -98,13 +88,7 @@ impl Oidc {
         claims: Claims,
         env: &Env,
     ) -> anyhow::Result<Self> {
-        let discovery = match discovery {
-            Some(address) => address.to_owned(),
-            None => format!(
-                "{}/.well-known/openid-configuration",
-                issuer.trim_end_matches('/')
-            ),
-        };
+        let discovery = discovery.map_or_else(|| discovery_of(issuer), str::to_owned);
         for address in [issuer, &discovery] {
             anyhow::ensure!(
                 address.starts_with("https://"),
@@ -120,23 +104,18 @@ impl Oidc {
             tls,
             env: env.clone(),
             keys: IssuerKeys::default(),
+            other_keys: parking_lot::Mutex::default(),
             logged: parking_lot::Mutex::default(),
         })
     }
 
     /// Returns the token's user, or `None` if the token is invalid or from another issuer.
     pub(crate) async fn authenticate(&self, token: &str) -> Option<UserInfo> {
-        // The claims are read without verification here, only to find the issuer.
-        let body = token.split('.').nth(1)?;
-        let claims: Value = jsontree::parse(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
-        if tree::text(&claims, &["iss"]) != self.issuer {
+        if issuer_of(token)? != self.issuer {
             return None;
         }
-        let error = match self.verified(token).await {
-            Ok(claims) => match self.claims.user(&claims, self.env.clock.now().as_second()) {
-                Ok(user) => return Some(user),
-                Err(why) => why.into(),
-            },
+        let error = match self.user(token).await {
+            Ok(user) => return Some(user),
             Err(error) => error,
         };
         let mut logged = self.logged.lock();
@@ -154,36 +133,63 @@ impl Oidc {
         fetched.with_context(|| format!("failed to fetch the keys of the OIDC issuer {}", self.issuer))
     }
 
-    /// Verifies the token's signature with the issuer's keys and returns its claims.
-    async fn verified(&self, token: &str) -> anyhow::Result<Value> {
-        let header = jwt::decode_header(token)?;
-        anyhow::ensure!(
-            ALGORITHMS.contains(&header.alg),
-            "unsupported signature algorithm {:?}",
-            header.alg
-        );
-        let verify = |keys: &KeySet| keys.verify(token, header.kid.as_deref(), header.alg);
-        let claims = self.keys.with(verify, self.fetch_keys()).await;
-        claims.context("no key of the issuer has signed the token")
+    async fn user(&self, token: &str) -> anyhow::Result<UserInfo> {
+        let now = self.env.clock.now().as_second();
+        let mut claims = verified(token, &self.keys, self.fetch_keys()).await?;
+        self.claims.check_validity(&claims, now)?;
+        if let Some(name) = self.claims.groups_claim()
+            && claims.get(name).is_none()
+            && let Some(source) = claims["_claim_names"].get(name).and_then(Value::as_str)
+        {
+            let source = claims["_claim_sources"].get(source);
+            let source = source.context("the token doesn't describe the source of its groups")?;
+            // As upstream, an aggregated claim, which has no endpoint, gives no groups.
+            if !tree::text(source, &["endpoint"]).is_empty() {
+                let groups = self.distributed(source, name, now).await;
+                claims[name] = groups.context("failed to fetch the distributed claim with the groups")?;
+            }
+        }
+        Ok(self.claims.user(&claims, now)?)
+    }
+
+    /// Fetches a claim that the issuer has left to another endpoint (OpenID Connect Core, section 5.6.2).
+    async fn distributed(&self, source: &Value, name: &str, now: i64) -> anyhow::Result<Value> {
+        let bearer = source.get("access_token").and_then(Value::as_str);
+        let token = String::from_utf8(self.get(tree::text(source, &["endpoint"]), bearer).await?)?;
+        let token = token.trim();
+        let issuer = issuer_of(token).context("the response isn't a JWT")?;
+        let claims = if issuer == self.issuer {
+            verified(token, &self.keys, self.fetch_keys()).await?
+        } else {
+            let keys = Arc::clone(self.other_keys.lock().entry(issuer.clone()).or_default());
+            verified(token, &keys, self.keys_of(&issuer, &discovery_of(&issuer))).await?
+        };
+        self.claims.check_validity(&claims, now)?;
+        claims.get(name).cloned().context("the response lacks the claim")
     }
 
     async fn fetch_keys(&self) -> anyhow::Result<KeySet> {
-        let discovery = self.get(&self.discovery).await?;
+        self.keys_of(&self.issuer, &self.discovery).await
+    }
+
+    async fn keys_of(&self, issuer: &str, discovery: &str) -> anyhow::Result<KeySet> {
+        let discovery = self.get(discovery, None).await?;
         let discovery: Value = jsontree::parse(&discovery)?;
         let named = tree::text(&discovery, &["issuer"]);
         anyhow::ensure!(
-            named == self.issuer,
+            named == issuer,
             "the discovery document is for another issuer, {named:?}"
         );
-        let keys = self.get(tree::text(&discovery, &["jwks_uri"])).await?;
+        let keys = self.get(tree::text(&discovery, &["jwks_uri"]), None).await?;
         KeySet::parse(&keys)
     }
 
-    async fn get(&self, url: &str) -> anyhow::Result<Vec<u8>> {
+    async fn get(&self, url: &str, bearer: Option<&str>) -> anyhow::Result<Vec<u8>> {
         let fetching = Box::pin(http_client::fetch(
             &*self.env.net,
             &self.tls,
             url,
+            bearer,
             MAX_RESPONSE_BYTES,
         ));
         let fetched_body = tokio::time::timeout(FETCH_TIMEOUT, fetching).await;
@@ -191,4 +197,29 @@ impl Oidc {
             .context("timed out waiting for a response")?
             .with_context(|| format!("failed to fetch {url}"))
     }
+}
+
+fn discovery_of(issuer: &str) -> String {
+    format!(
+        "{}/.well-known/openid-configuration",
+        issuer.trim_end_matches('/')
+    )
+}
+
+/// Reads the claim `iss` without verification, to choose the keys.
+fn issuer_of(token: &str) -> Option<String> {
+    let body = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: Value = jsontree::parse(&body).ok()?;
+    Some(claims.get("iss")?.as_str()?.to_owned())
+}
+
+/// Verifies the token's signature and returns its claims.
+async fn verified(
+    token: &str,
+    keys: &IssuerKeys,
+    fetch: impl Future<Output = anyhow::Result<KeySet>>,
+) -> anyhow::Result<Value> {
+    let signed = Signed::parse(token)?;
+    let claims = keys.with(|keys| keys.verify(&signed), fetch).await;
+    claims.context("no key of the issuer has signed the token")
 }

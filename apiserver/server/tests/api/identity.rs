@@ -405,6 +405,11 @@ async fn issuer(cluster: &mut Cluster, key: &rcgen::KeyPair) -> (String, mpsc::R
     let discovery = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/moved")});
     let tls = ServerTls::new(&cluster.issue("issuer", "x", Usage::Server), None, false).expect("TLS");
     let (later, fetches) = mpsc::channel::<Fetch>(1);
+    let groups = signed(
+        key,
+        "k",
+        json!({"iss": issuer, "aud": "trireme", "groups": ["distant"]}),
+    );
     tokio::spawn(async move {
         let mut was_fetched = false;
         while let Ok((stream, _)) = listener.accept().await {
@@ -428,10 +433,14 @@ async fn issuer(cluster: &mut Cluster, key: &rcgen::KeyPair) -> (String, mpsc::R
                 &discovery
             }
             .to_string();
-            let status = if head.starts_with(b"GET /moved ") {
-                "302 Found\r\nlocation: keys"
+            let (status, body) = if head.starts_with(b"GET /moved ") {
+                ("302 Found\r\nlocation: keys", "")
+            } else if !head.starts_with(b"GET /groups ") {
+                ("200 OK", body.as_str())
+            } else if String::from_utf8_lossy(&head).contains("Bearer for-groups\r\n") {
+                ("200 OK", groups.as_str())
             } else {
-                "200 OK"
+                ("401 Unauthorized", "")
             };
             let response = format!(
                 "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
@@ -458,10 +467,17 @@ async fn issuer(cluster: &mut Cluster, key: &rcgen::KeyPair) -> (String, mpsc::R
 }
 
 fn id_token(issuer: &str, key: &rcgen::KeyPair, key_id: &str, audience: &str) -> String {
+    signed(
+        key,
+        key_id,
+        json!({"iss": issuer, "sub": "ann", "aud": audience, "groups": ["people"]}),
+    )
+}
+
+fn signed(key: &rcgen::KeyPair, key_id: &str, mut claims: Value) -> String {
     let mut header = jwt::Header::new(jwt::Algorithm::ES256);
     header.kid = Some(key_id.to_owned());
-    let expires = jiff::Timestamp::now().as_second() + 600;
-    let claims = json!({"iss": issuer, "sub": "ann", "aud": audience, "exp": expires, "groups": ["people"]});
+    claims["exp"] = json!(jiff::Timestamp::now().as_second() + 600);
     let signing = jwt::EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).expect("a key");
     jwt::sign(&header, &claims, &signing).expect("a token")
 }
@@ -479,8 +495,23 @@ async fn an_id_token_of_the_issuer_identifies_its_user() {
     let user = &who["status"]["userInfo"];
     assert_eq!(user["username"], "oidc:ann");
     assert_eq!(user["groups"], json!(["people", "system:authenticated"]));
+    let distributed = |bearer: &str| {
+        let claims = json!({"iss": issuer, "sub": "ann", "aud": "trireme", "_claim_names": {"groups": "a"},
+            "_claim_sources": {"a": {"endpoint": format!("{issuer}/groups"), "access_token": bearer}}});
+        signed(&key, "k", claims)
+    };
+    ann.token = Some(distributed("for-groups"));
+    let who = ann.create(reviews, json!({})).await;
+    assert_eq!(
+        who["status"]["userInfo"]["groups"],
+        json!(["distant", "system:authenticated"])
+    );
     let stolen = trireme_tls::generate_key().expect("a key");
-    for token in [token(&key, "another"), token(&stolen, "trireme")] {
+    for token in [
+        token(&key, "another"),
+        token(&stolen, "trireme"),
+        distributed("wrong"),
+    ] {
         ann.token = Some(token);
         assert_eq!(ann.post(reviews, json!({})).await.0, 401);
     }

@@ -24,7 +24,7 @@ pub async fn provide(from: &str) -> anyhow::Result<(PathBuf, Option<TempDir>)> {
         anyhow::Ok(
             timeout(
                 DOWNLOAD_TIMEOUT,
-                http_client::fetch(&*env.net, &tls, from, MAX_DOWNLOAD_BYTES),
+                http_client::fetch(&*env.net, &tls, from, None, MAX_DOWNLOAD_BYTES),
             )
             .await??,
         )
