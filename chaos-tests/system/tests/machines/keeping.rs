@@ -139,6 +139,44 @@ fn later_machines_get_loaded_images_and_use_backups() {
     server.kubectl_until("get events", |events| events.contains("was in use, but"));
 }
 
+#[test]
+fn the_backups_of_a_deleted_cluster_stay_and_restore_it() {
+    let lan = lan();
+    let mut server = lan.machine(1);
+    let refusal = server.refuses("init --pod-manifest-path /tmp/manifests");
+    assert!(refusal.contains("only root can write"), "{refusal}");
+    init(&mut server, "--no-node");
+    server.kubectl("create configmap saved");
+    let find = |server: &Machine, name: &str| {
+        let found = server.output("find", &["/var/lib/trireme-server/backups", "-name", name]);
+        let mut found: Vec<_> = String::from_utf8_lossy(&found.stdout)
+            .lines()
+            .map(str::to_owned)
+            .collect();
+        found.sort();
+        found
+    };
+    server.trireme("backup schedule --every 1s --keep 100");
+    // The first two may have begun before the write.
+    wait("three backups", || match find(&server, "*.backup") {
+        found if found.len() >= 3 => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+    server.stop();
+    let count = find(&server, "*.backup").len();
+    let said = server.trireme("leave --delete-cluster");
+    assert!(said.contains("backups and their passphrase stay"), "{said}");
+    let (kept, passphrase) = (find(&server, "*.backup"), find(&server, "passphrase"));
+    assert_eq!(kept.len(), count);
+    let restore = format!(
+        "restore {} --key-file {} --no-node",
+        kept[count - 1],
+        passphrase[0]
+    );
+    server.start_until_ready(&restore);
+    server.kubectl("get configmap saved");
+}
+
 /// The file is what `trireme backup schedule` of release a032b507 writes.
 fn adopt_a_released_schedule(server: &Machine) {
     let file =
