@@ -24,6 +24,15 @@ pub enum RoleRef {
 struct Binding {
     subjects: Vec<BindingSubject>,
     role: RoleRef,
+    /// The revision of its last write.
+    written: i64,
+}
+
+#[derive(Debug, Clone)]
+struct Role {
+    rules: Vec<Rule>,
+    /// The revision of its last write.
+    written: i64,
 }
 
 #[derive(Debug, Clone)]
@@ -37,7 +46,7 @@ enum BindingSubject {
 /// Cluster-scoped ones have an empty namespace.
 #[derive(Debug, Clone, Default)]
 pub struct RbacIndex {
-    roles: BTreeMap<(String, String), Vec<Rule>>,
+    roles: BTreeMap<(String, String), Role>,
     bindings: BTreeMap<String, BTreeMap<String, Binding>>,
 }
 
@@ -48,7 +57,11 @@ impl RbacIndex {
         let name = tree::name(object).to_owned();
         match resource {
             "roles" | "clusterroles" => {
-                self.roles.insert((namespace, name), rules_of(object));
+                let role = Role {
+                    rules: rules_of(object),
+                    written: revision_of(object),
+                };
+                self.roles.insert((namespace, name), role);
             }
             "rolebindings" | "clusterrolebindings" => {
                 self.bindings
@@ -108,11 +121,26 @@ impl RbacIndex {
     /// Returns the rules of the role that a binding in `namespace` refers to, or none if the role
     /// doesn't exist.
     pub fn rules(&self, namespace: &str, role: &RoleRef) -> &[Rule] {
+        self.role(namespace, role).map_or(&[], |role| &role.rules)
+    }
+
+    /// Returns a revision since which a binding and its role have allowed the request without a change.
+    pub fn allowed_since(&self, attributes: &Attributes<'_>) -> Option<i64> {
+        let bindings = self.bindings_for(attributes.user, attributes.namespace);
+        let grants = bindings.filter_map(|(namespace, _, binding)| {
+            let role = self.role(namespace, &binding.role)?;
+            let allows = role.rules.iter().any(|rule| rule.allows(attributes));
+            allows.then(|| role.written.max(binding.written))
+        });
+        grants.min()
+    }
+
+    fn role(&self, namespace: &str, role: &RoleRef) -> Option<&Role> {
         let key = match role {
             RoleRef::Role(name) => (namespace.to_owned(), name.clone()),
             RoleRef::ClusterRole(name) => (String::new(), name.clone()),
         };
-        self.roles.get(&key).map_or(&[], Vec::as_slice)
+        self.roles.get(&key)
     }
 
     fn bindings_for<'a>(
@@ -155,6 +183,7 @@ impl Binding {
         Self {
             subjects,
             role: RoleRef::read(object),
+            written: revision_of(object),
         }
     }
 
@@ -174,6 +203,11 @@ impl Binding {
             }
         })
     }
+}
+
+fn revision_of(object: &Value) -> i64 {
+    let version = tree::text(object, &["metadata", "resourceVersion"]);
+    version.parse().unwrap_or(i64::MAX)
 }
 
 impl RoleRef {

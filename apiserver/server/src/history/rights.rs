@@ -1,7 +1,8 @@
 //! How far back a user may read.
 //!
 //! The present permission to list a resource decides. But a namespace's name can go to another tenant, so a
-//! permission in a namespace reaches back only to that namespace's creation.
+//! permission in a namespace reaches back only to that namespace's creation. The values of Secrets may still open
+//! something, so a permission to list those also reaches back only to its grant.
 
 use super::search::NAMESPACES;
 use crate::access::allowed;
@@ -48,8 +49,19 @@ pub(crate) async fn first_readable(
     directory: &str,
     namespace: &str,
 ) -> Result<i64, ApiError> {
-    if namespace.is_empty() || may_list(state, user, directory, "").await? {
-        return Ok(0);
+    let first = if namespace.is_empty() || may_list(state, user, directory, "").await? {
+        0
+    } else {
+        creation_of(state, namespace).await?
+    };
+    let is_secret = resource_of(directory).is_some_and(|of| of.group.is_empty() && of.resource == "secrets");
+    if !is_secret || user.in_group("system:masters") {
+        return Ok(first);
     }
-    creation_of(state, namespace).await
+    // An authorization webhook doesn't tell since when it has allowed a request.
+    let access = AccessRequest::resource("list", "", "secrets", "", namespace, "");
+    let granted = state
+        .authorizer
+        .with_rbac(|rbac| rbac.allowed_since(&access.attributes(user)));
+    Ok(first.max(granted.unwrap_or(0)))
 }

@@ -84,7 +84,7 @@ pub(crate) async fn list_history(
             let (revision, _) = position(&options)?;
             if revision != 0 && revision < first_readable(state, &call.user, &directory, namespace).await? {
                 return Err(ApiError::expired(
-                    "this moment is before the namespace's creation",
+                    "this moment is before the namespace's creation, or before you were allowed to list Secrets",
                 ));
             }
             let listed = match list_entries(state, resource, call, &options).await {

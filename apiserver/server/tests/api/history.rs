@@ -383,3 +383,42 @@ async fn a_new_tenant_sees_nothing_of_the_former_namespace_of_its_name() {
     );
     assert_eq!(carol.get(&at(own)).await.1["items"][0]["data"]["v"], "own");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_permission_for_secrets_opens_no_value_from_before_its_grant() {
+    let mut cluster = Cluster::only_etcd().await;
+    let admin = start(&mut cluster, EncryptionProviders::default()).await;
+    admin
+        .create("/api/v1/namespaces", json!({"metadata": {"name": "shop"}}))
+        .await;
+    let secrets = "/api/v1/namespaces/shop/secrets";
+    let secret = |value| json!({"metadata": {"name": "db"}, "data": {"v": value}});
+    let db = format!("{secrets}/db");
+    let before = revision_of(&admin.create(secrets, secret("YmVmb3Jl")).await);
+    admin.json(Method::PUT, &db, &secret("ZHVyaW5n")).await;
+    let binding = json!({"metadata": {"name": "all"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "User", "name": "carol"}]});
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings";
+    let granted = revision_of(&admin.create(bindings, binding).await);
+    recorded(
+        &admin,
+        revision_of(&admin.json(Method::PUT, &db, &secret("bGF0ZXIh")).await.1),
+    )
+    .await;
+    let carol = cluster.client_to(0, Some(&cluster.issue("carol", "guests", Usage::Client)));
+    until("the binding counts", async || carol.get(secrets).await.0 == 200).await;
+
+    let at =
+        |revision| format!("{secrets}?history=objects&resourceVersion={revision}&resourceVersionMatch=Exact");
+    assert_eq!(
+        admin.get(&at(before)).await.1["items"][0]["data"]["v"],
+        "YmVmb3Jl"
+    );
+    assert_eq!(carol.get(&at(before)).await.0, 410);
+    assert_eq!(
+        carol.get(&at(granted)).await.1["items"][0]["data"]["v"],
+        "ZHVyaW5n"
+    );
+    let changes = format!("{secrets}?history=changes&fieldSelector=metadata.name=db");
+    assert!(!carol.get(&changes).await.1.to_string().contains("YmVmb3Jl"));
+}
