@@ -1,20 +1,21 @@
 //! Lets the host forward the connections that local clusters open, and nothing else that it didn't forward before.
 //!
 //! The kernel has one switch for all of IPv4. If it was off, a guard goes on refusing the connections that arrive on
-//! the interfaces of that time, so the host doesn't become a router for its LAN. Later interfaces, such as the bridge
-//! of a container engine, belong to programs that would have turned the switch on themselves. For their sake, the
-//! switch and the guard outlast the last cluster if there are any.
+//! other interfaces, so the host doesn't become a router for its LAN, or for a later dock or VPN. Only later bridges and
+//! veth pairs are exempt. They belong to container engines and hypervisors, which would have turned the switch on
+//! themselves. For their sake, the switch and the guard outlast the last cluster if there are any.
 //!
 //! The guard's table is the only record. It ends with a reboot, as the switch does.
 
 use anyhow::Context as _;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use trireme_host::command::{run, run_with_input};
 
 /// How the names of the clusters' interfaces on the host begin.
 pub const INTERFACE_PREFIX: &str = "trireme";
 const SWITCH: &str = "net.ipv4.ip_forward";
+const OF_GUESTS: [&str; 2] = ["bridge", "veth"];
 const GUARD: &str = "trireme_forwarding";
 
 /// Returns the nftables rules of `table` that keep other machines from the cluster behind `interface`.
@@ -35,7 +36,7 @@ pub fn enable() -> anyhow::Result<()> {
         return Ok(());
     }
     let names: Vec<String> = interfaces()?
-        .into_iter()
+        .into_keys()
         .filter(|name| !is_ours(name) && !name.contains('"'))
         .map(|name| format!("\"{name}\""))
         .collect();
@@ -43,14 +44,17 @@ pub fn enable() -> anyhow::Result<()> {
         "add table ip {GUARD}\ndelete table ip {GUARD}\ntable ip {GUARD} {{\n\
          set closed {{ type ifname; elements = {{ {} }}; }}\n\
          chain guard {{\ntype filter hook forward priority filter;\n\
-         ct state established,related accept\nct status dnat accept\niifname @closed drop\n}}\n}}\n",
-        names.join(", ")
+         ct state established,related accept\nct status dnat accept\niifname @closed drop\n{}drop\n}}\n}}\n",
+        names.join(", "),
+        OF_GUESTS
+            .map(|kind| format!("meta iifkind \"{kind}\" accept\n"))
+            .concat()
     );
     run_with_input("nft", &["-f", "-"], rules.as_bytes())?;
     run("sysctl", &["-qw", &format!("{SWITCH}=1")]).map(drop)
 }
 
-/// Turns forwarding off again, if [`enable`] has turned it on and no interface has been added since.
+/// Turns forwarding off again, if [`enable`] has turned it on and no bridge or veth pair has been added since.
 pub fn restore() -> anyhow::Result<()> {
     let _turn = take_turn()?;
     if !run("nft", &["list", "tables", "ip"])?.contains(GUARD) {
@@ -59,7 +63,7 @@ pub fn restore() -> anyhow::Result<()> {
     let closed = run("nft", &["list", "set", "ip", GUARD, "closed"])?;
     if interfaces()?
         .iter()
-        .all(|name| closed.contains(&format!("\"{name}\"")))
+        .all(|(name, kind)| !OF_GUESTS.contains(&kind.as_str()) || closed.contains(&format!("\"{name}\"")))
     {
         run("sysctl", &["-qw", &format!("{SWITCH}=0")])?;
         run("nft", &["delete", "table", "ip", GUARD])?;
@@ -76,12 +80,16 @@ fn take_turn() -> anyhow::Result<File> {
     lock().context("failed to lock /run")
 }
 
-fn interfaces() -> anyhow::Result<BTreeSet<String>> {
-    let links: Vec<serde_json::Value> = serde_json::from_str(&run("ip", &["-json", "link", "show"])?)?;
+/// Returns the kind of each interface by its name. That of hardware is empty.
+fn interfaces() -> anyhow::Result<BTreeMap<String, String>> {
+    let links: Vec<serde_json::Value> =
+        serde_json::from_str(&run("ip", &["-json", "-details", "link", "show"])?)?;
     Ok(links
         .iter()
-        .filter_map(|link| link["ifname"].as_str())
-        .map(str::to_owned)
+        .filter_map(|link| {
+            let kind = link["linkinfo"]["info_kind"].as_str().unwrap_or_default();
+            Some((link["ifname"].as_str()?.to_owned(), kind.to_owned()))
+        })
         .collect())
 }
 

@@ -14,6 +14,14 @@ const NETWORKS: &str = "sysctl -qw net.ipv4.ip_forward=0
         ip -n neighbour$n address add 198.51.10$n.2/24 dev eth0; ip -n neighbour$n link set eth0 up
         ip -n neighbour$n route add default via 198.51.10$n.1
     done";
+/// An interface that appears later, as that of a dock or a VPN does, with a third machine behind it.
+const DOCK: &str = "ip netns add docked
+    ip link add wire type veth peer name eth0 netns docked; ip link set wire up
+    ip link add link wire name dock type macvlan
+    ip address add 198.51.103.1/24 dev dock; ip link set dock up
+    ip -n docked address add 198.51.103.2/24 dev eth0; ip -n docked link set eth0 up
+    ip -n docked route add default via 198.51.103.1
+    ip -n docked neighbour add 198.51.103.1 dev eth0 lladdr $(ip -brief link show dock | awk '{print $3}')";
 /// Nothing listens at this port, so a machine that is reached refuses the connection.
 const SECOND_NEIGHBOUR: &str = "http://198.51.102.2:9/";
 const BALANCERS: &str = "---
@@ -55,6 +63,17 @@ fn only_the_host_reaches_a_local_cluster_and_its_forwarding_ends_with_it() {
         let neighbour = ["ip", "netns", "exec", "neighbour1"];
         assert_eq!(curl(&neighbour, &open), TIMED_OUT);
         assert_eq!(curl(&neighbour, SECOND_NEIGHBOUR), TIMED_OUT);
+        run("sh", &["-ec", DOCK]);
+        let docked = ["ip", "netns", "exec", "docked"];
+        assert_eq!(curl(&docked, "http://198.51.103.1:9/"), REFUSED);
+        assert_eq!(curl(&docked, SECOND_NEIGHBOUR), TIMED_OUT);
+        run(
+            "sh",
+            &[
+                "-ec",
+                "ip link delete wire; ip link add link lan1 name later type macvlan",
+            ],
+        );
         let from_node = world
             .trireme_command(&[
                 "node",
