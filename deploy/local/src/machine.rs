@@ -14,7 +14,7 @@
 mod root;
 mod view;
 
-pub use root::OWN_TMP;
+pub use root::OWN_PATHS;
 pub use view::{Stat, View};
 
 use crate::profile::{Machine, Profile};

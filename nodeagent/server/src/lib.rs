@@ -20,7 +20,7 @@ pub mod private_directory;
 mod simulated;
 
 pub use agent::NodeAgent;
-pub use linux_node::{DATA_ON_HOST, OWN_TMP, SHARED_IMAGES, run_on_linux};
+pub use linux_node::{DATA_ON_HOST, OWN_PATHS, SHARED_IMAGES, run_on_linux};
 pub use node::{Purpose as CertificatePurpose, SandboxReport, harm_of_change};
 pub use nodeagent_core::local_firewall_changes;
 pub use nodeagent_core::{

@@ -28,8 +28,8 @@ const OOM_SCORE_ADJUSTMENT: &str = "-999";
 /// The variable that gives a node of a local cluster its data directory as the host sees it. Hard links to
 /// the shared images need that path, because they can't cross the node's bind mounts.
 pub const DATA_ON_HOST: &str = "TRIREME_DATA_ON_HOST";
-/// The variable with [`NodeAgentConfig::own_tmp`].
-pub const OWN_TMP: &str = "TRIREME_OWN_TMP";
+/// The variable with [`NodeAgentConfig::own_paths`].
+pub const OWN_PATHS: &str = "TRIREME_OWN_PATHS";
 const LOCAL_CLUSTERS: &str = "/var/lib/trireme";
 /// The directory beside the local clusters with the images that their nodes share. No cluster has this name.
 pub const SHARED_IMAGES: &str = ".images";
@@ -78,7 +78,7 @@ async fn live(
     if !Cgroups::are_available() {
         tracing::warn!("no cgroup is delegated to this user, so the limits of pods aren't enforced");
     }
-    config.own_tmp = std::env::var_os(OWN_TMP).map(Into::into);
+    config.own_paths = std::env::var_os(OWN_PATHS).map(Into::into);
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
     // The node of a local cluster leaves the host's configuration alone.

@@ -259,7 +259,7 @@ impl Cluster {
         let data = profile.agent_data(machine);
         environment.push((nodeagent_server::DATA_ON_HOST, data.display().to_string()));
         if profile.has_own_files {
-            environment.push((nodeagent_server::OWN_TMP, machine::OWN_TMP.to_owned()));
+            environment.push((nodeagent_server::OWN_PATHS, machine::OWN_PATHS.to_owned()));
         }
         let audit = profile.logs().join(format!("{}-audit", machine.name));
         environment.push((LOCAL_AUDIT_DIRECTORY, audit.display().to_string()));

@@ -20,8 +20,8 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-/// Where the node keeps the `hostPath` volumes that it creates in `/tmp`.
-pub const OWN_TMP: &str = "/var/lib/trireme-tmp";
+/// Where the node keeps the `hostPath` volumes that it creates in the users' directories.
+pub const OWN_PATHS: &str = "/var/lib/trireme-paths";
 const SHARED: [&str; 8] = [
     "/dev",
     "/proc",
@@ -35,15 +35,7 @@ const SHARED: [&str; 8] = [
 /// The prefixes of the top-level directories with the system's programs and settings.
 const SYSTEM: [&str; 7] = ["bin", "boot", "etc", "lib", "nix", "sbin", "usr"];
 /// The other entries of `/run` belong to the host's services, which a node must not take for its own.
-const OF_RUN: [&str; 7] = [
-    "udev",
-    "user",
-    "media",
-    "docker.sock",
-    "current-system",
-    "wrappers",
-    "WSL",
-];
+const OF_RUN: [&str; 6] = ["udev", "user", "media", "current-system", "wrappers", "WSL"];
 /// A directory with more entries is shown as a whole, because each entry would take a mount.
 const MAX_ENTRIES: usize = 200;
 

@@ -183,8 +183,8 @@ pub struct NodeAgentConfig {
     /// The cgroup driver. It is overridden if the runtime reports its own.
     pub cgroup_driver: CgroupDriver,
     pub containerd: ContainerdConfig,
-    /// If other nodes share `/tmp`, the directory for the `hostPath` volumes that this one creates there.
-    pub own_tmp: Option<PathBuf>,
+    /// If other nodes share `/tmp` and the users' homes, the directory for the `hostPath` volumes that this one creates there.
+    pub own_paths: Option<PathBuf>,
     /// Set if the machine's own runtime is used instead of a private containerd.
     pub external_runtime: Option<ExternalRuntime>,
     pub registries: RegistrySources,
@@ -353,7 +353,7 @@ impl NodeAgentConfig {
             cgroup_root: format!("/trireme-{node_name}"),
             cgroup_driver: CgroupDriver::default(),
             containerd: ContainerdConfig::default(),
-            own_tmp: None,
+            own_paths: None,
             external_runtime: None,
             registries: RegistrySources::default(),
             network_plugin: None,

@@ -19,6 +19,7 @@ pub fn each_node_has_its_own(world: &World) {
         "/run/N",
         "/etc/N",
         "/tmp/N/deep",
+        "/home/N",
     ]
     .map(|path| path.replace('N', name));
     let others = [&of_host, of_user.path()].map(|path| path.to_string_lossy().into_owned());

@@ -4,7 +4,7 @@ use super::{MountError, mounted_at};
 use nodeagent_core::MountedVolume;
 use nodeagent_server_runtime::context::Context;
 use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// `kind` is a hostPath type.
 pub(super) async fn set_up(context: &Context, path: &str, kind: &str) -> Result<MountedVolume, MountError> {
@@ -13,20 +13,19 @@ pub(super) async fn set_up(context: &Context, path: &str, kind: &str) -> Result<
     Ok(mounted_at(&path, false))
 }
 
-/// The nodes of a local cluster share `/tmp` with their host, whose user keeps files there. A volume in a directory
-/// that the user hasn't created belongs to one node.
+/// The nodes of a local cluster share these with their host, whose users keep files there.
+const OF_USERS: [&str; 3] = ["/tmp", "/home", "/root"];
+
+/// A volume in a directory of [`OF_USERS`] that no user has created belongs to one node.
 async fn locate(context: &Context, path: &Path) -> io::Result<PathBuf> {
-    if let Some(own) = &context.config.own_tmp
-        && let Ok(rest) = path.strip_prefix("/tmp")
-        && let Some(Component::Normal(first)) = rest.components().next()
-        && (context.host.status(&own.join(first)).await?.is_some()
-            || context
-                .host
-                .status(&Path::new("/tmp").join(first))
-                .await?
-                .is_none())
+    let is_of_users = |directory: &Path| OF_USERS.iter().any(|shared| directory == Path::new(shared));
+    if let Some(own) = &context.config.own_paths
+        && let Some(top) = path.ancestors().find(|top| top.parent().is_some_and(is_of_users))
     {
-        return Ok(own.join(rest));
+        let inside = |path: &Path| own.join(path.strip_prefix("/").unwrap_or(path));
+        if context.host.status(&inside(top)).await?.is_some() || context.host.status(top).await?.is_none() {
+            return Ok(inside(path));
+        }
     }
     Ok(path.to_owned())
 }
