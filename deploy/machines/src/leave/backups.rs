@@ -20,12 +20,13 @@ pub fn keep(
     let mut backups = ownership.own(Place::Server)?;
     backups
         .retain(|file| file.starts_with(&directory) && file.extension().is_some_and(|end| end == "backup"));
-    if backups.is_empty() {
+    // Backups in a bucket or in another directory need it too.
+    let passphrase = key_copy::read(pki)?.filter(|_| !is_passphrase_elsewhere);
+    if backups.is_empty() && passphrase.is_none() {
         return Ok(());
     }
     let kept = directory.join(now.strftime("kept-%Y%m%dT%H%M%SZ").to_string());
     files::private_directory(&kept)?;
-    let passphrase = key_copy::read(pki)?.filter(|_| !is_passphrase_elsewhere);
     if let Some(passphrase) = &passphrase {
         files::write(&kept.join("passphrase"), passphrase, files::SECRET)?;
     }
@@ -34,6 +35,7 @@ pub fn keep(
     }
     let (count, kept) = (backups.len(), kept.display());
     match passphrase {
+        Some(_) if count == 0 => println!("  the passphrase of the cluster's backups stays in {kept}"),
         Some(_) => println!(
             "  warning: {count} backups and their passphrase stay in {kept}. They give full access to the cluster: \
              delete them unless you need them"
