@@ -151,7 +151,7 @@ pub(super) async fn install(env: &Env, steps: &Steps, translated: Translated) ->
     } = translated;
     let ownership = restore::survey(&settings)?;
     let exchange = Exchange::begin(&settings.init.machine.directories)?;
-    let staging = async { restore::stage(env, &exchange, &settings.server, &contents, snapshot) };
+    let staging = async { restore::stage(env, &exchange, &settings.server, &contents, snapshot, None) };
     steps.step("creating the store", staging).await?;
     let installing = restore::install(exchange, ownership, &settings, &contents, None);
     for remark in steps

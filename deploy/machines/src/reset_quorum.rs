@@ -57,7 +57,8 @@ pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
             return Err(error.context("the quorum wasn't reset"));
         }
     };
-    let recovered = recover_store(&server).context("failed to make this member the store's only member")?;
+    let recovered =
+        recover_store(&server, None).context("failed to make this member the store's only member")?;
     members::remember(pki, &[])?;
     if recovered.was_corrupt {
         eprintln!(

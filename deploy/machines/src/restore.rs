@@ -93,7 +93,16 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     }
     let ownership = survey(&plan.settings)?;
     // Stage the store before stopping anything, so that an unusable backup leaves the machine running.
-    let staging = async { stage(&env, &exchange, server, &plan.contents, snapshot.try_clone()?) };
+    let staging = async {
+        stage(
+            &env,
+            &exchange,
+            server,
+            &plan.contents,
+            snapshot.try_clone()?,
+            plan.decrypted.inventory.store,
+        )
+    };
     steps.step("restoring the store", staging).await?;
     plan.remarks
         .iter()
@@ -262,12 +271,14 @@ fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
 }
 
 /// Creates the keys, certificates and store of `server` in the staging directories of `exchange`.
+/// `original` is the ID of the store that was saved, which nodes will refuse.
 pub fn stage(
     env: &Env,
     exchange: &Exchange,
     server: &Server,
     contents: &Contents,
     snapshot: File,
+    original: Option<u64>,
 ) -> anyhow::Result<()> {
     let staged = Server {
         keys: Keys { pki: exchange.keys() },
@@ -276,7 +287,7 @@ pub fn stage(
     };
     stage_keys(env, &staged, contents)?;
     rebuild_store(&snapshot, &staged.data, &server.name, &server.peer_url())?;
-    recover_store(&staged).map(drop)
+    recover_store(&staged, original).map(drop)
 }
 
 /// Writes the keys of `contents` to the PKI directory of `server`, and issues its certificates.

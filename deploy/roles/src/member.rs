@@ -61,17 +61,24 @@ pub fn with_store<'a>(
 }
 
 /// Turns the server's store member into the only member of a new cluster with the same data.
+/// If that comes from a backup, `original` is the ID of the store that was saved.
 ///
 /// # Errors
 /// Fails if there is no data, or the member is running.
-pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
+pub fn recover_store(server: &Server, original: Option<u64>) -> anyhow::Result<Recovered> {
     if !kvstore_server::holds_store(&server.data) {
         bail!("{} holds no store", server.data.display());
     }
     // If the store runs on dedicated machines, record the former cluster id too, so that the existing API
     // servers may keep using the recovered store. API servers that ran their own member of the former store
     // must not use it.
-    let stamp = |ids: Succession| vec![store_record(ids.cluster.0, ids.replaced.0, server.store_only)];
+    let stamp = |ids: Succession| {
+        vec![store_record(
+            ids.cluster.0,
+            original.unwrap_or(ids.replaced.0),
+            server.store_only,
+        )]
+    };
     Ok(recover(
         &configuration::member(server)?,
         &Env::production(),

@@ -77,7 +77,7 @@ mod tests {
         let mut request = HeaderMap::new();
         stores.name_in(&mut request);
         assert!(request.is_empty());
-        for words in ["replaces 0a", "0b 0a"] {
+        for words in ["0a", "0b 0a"] {
             stores.learn_from(&HeaderMap::from_iter([(HEADER, HeaderValue::from_static(words))]));
         }
         stores.name_in(&mut request);

@@ -21,6 +21,8 @@ pub(super) const KEY: &str = "/registry/trireme/store";
 const FORMAT: &str = "v1";
 /// The maximum number of cluster IDs in the record.
 const LINEAGE: usize = 16;
+/// [`ids`] stops at this word, but nodes learn from it which store they must no longer use.
+const REPLACES: &str = " replaces ";
 
 /// Builds the identity record for a recovered store with the ID `cluster`. It must be written before that
 /// store serves, so that writes of API servers that still expect the former store fail.
@@ -28,11 +30,8 @@ const LINEAGE: usize = 16;
 /// If `is_followed`, the API servers of the store `replaced` switch to the recovered one.
 /// All others reject it until they are restarted.
 pub fn store_record(cluster: u64, replaced: u64, is_followed: bool) -> PutRequest {
-    // [`ids`] stops at this word, but nodes learn from it which store they must no longer use.
-    let value = match is_followed {
-        true => record(cluster, &[replaced]),
-        false => format!("{} replaces {replaced:016x}", record(cluster, &[])),
-    };
+    let lineage = record(cluster, is_followed.then_some(replaced).as_slice());
+    let value = format!("{lineage}{REPLACES}{replaced:016x}");
     PutRequest {
         key: KEY.into(),
         value: value.into(),
@@ -40,14 +39,12 @@ pub fn store_record(cluster: u64, replaced: u64, is_followed: bool) -> PutReques
     }
 }
 
-/// Returns the part of a record with the IDs of the stores that this one has replaced, if there are any.
+/// Returns the ID of the store that a recovery has replaced with this one.
+///
+/// The rest of the lineage doesn't count. etcd derives its IDs from its flags, so a later restore may have a former one.
 pub(super) fn predecessors(record: &Bytes) -> Option<Bytes> {
-    let (space, _) = record
-        .iter()
-        .enumerate()
-        .filter(|(_, byte)| **byte == b' ')
-        .nth(1)?;
-    Some(record.slice(space + 1..))
+    let (_, replaced) = str::from_utf8(record).ok()?.split_once(REPLACES)?;
+    Some(record.slice_ref(replaced.as_bytes()))
 }
 
 /// Formats the record: the format version, the store's cluster ID, and its IDs before earlier restores.
