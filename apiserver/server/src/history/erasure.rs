@@ -8,6 +8,7 @@ use super::{History, HistoryError};
 use crate::access::check_permission;
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
+use crate::startup::all_replicas_erase;
 use crate::state::State;
 use crate::store::layout::ERASURE;
 use crate::store::{Put, Replacement};
@@ -68,6 +69,11 @@ pub(super) async fn erase(
     }
     check_permission(state, user, "list", &resource, namespace, "").await?;
     check_permission(state, user, "delete", &resource, namespace, &name).await?;
+    if !all_replicas_erase(state).await? {
+        return Err(ApiError::bad_request(
+            "a server of an earlier release would keep the values; finish the upgrade first",
+        ));
+    }
     let directory = resource.key_prefix("");
     let erasure = Erasure {
         key: resource.key(namespace, &name).split_off(directory.len()),

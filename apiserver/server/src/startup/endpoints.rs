@@ -19,6 +19,9 @@ const LEASE_TTL: Duration = Duration::from_secs(15);
 /// The record of earlier releases, which keep the front proxy's CA in a Secret.
 const EARLIER_VALUE: &[u8] = b"{}";
 
+/// The version of a [`Record`]. Replicas with an earlier one ignore erasures of the history.
+const VERSION: u32 = 3;
+
 /// The value of the store key that marks a replica as live.
 #[derive(Serialize, Deserialize)]
 struct Record {
@@ -38,12 +41,24 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
         .any(|replica| replica.key != own && replica.value == EARLIER_VALUE))
 }
 
+/// Whether all live replicas erase their history on request.
+pub(crate) async fn all_replicas_erase(state: &State) -> Result<bool, ApiError> {
+    let end = crate::store::layout::prefix_end(PREFIX);
+    let replicas = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?.items;
+    let own = own_key(state).unwrap_or_default();
+    let erases =
+        |value: &[u8]| serde_json::from_slice(value).is_ok_and(|record: Record| record.version >= VERSION);
+    Ok(replicas
+        .iter()
+        .all(|replica| replica.key == own || erases(&replica.value)))
+}
+
 /// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
     let (found, _) = state.store.get(&own).await?;
     let record = Record {
-        version: 2,
+        version: VERSION,
         memory: state.budget.as_ref().map(|budget| budget.settings().memory_bytes),
     };
     let value = serde_json::to_vec(&record).map_err(ApiError::internal)?;
