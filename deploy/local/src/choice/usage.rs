@@ -6,7 +6,7 @@ use crate::sandbox::Invocation;
 /// The first entry that a command begins with applies.
 #[rustfmt::skip]
 const COMMANDS: &[(Usage, &[&str])] = &[
-    (Usage::User, &["why", "history", "undo", "dashboard", "chaos operator"]),
+    (Usage::User, &["why", "history", "undo", "release", "dashboard", "chaos operator"]),
     (Usage::Images, &["image list", "image rm"]),
     (Usage::Services, &["service"]),
     (Usage::Keys, &["keys list", "server list"]),

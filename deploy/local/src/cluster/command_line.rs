@@ -5,8 +5,10 @@
 //! supervisors and the balancer. `trireme upgrade --binary` passes these arguments to other releases too.
 
 use crate::profile::{Machine, Profile, Role};
+use anyhow::Context as _;
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use trireme_host::files;
 
 /// The settings of `--upstream-timings` for servers. Tolerations of 300 s also turn early replacements off.
 pub const UPSTREAM_SERVER_TIMINGS: [(&str, &str); 4] = [
@@ -26,6 +28,29 @@ pub struct Source {
     pub backup: PathBuf,
     /// File whose content is the backup's passphrase.
     pub key_file: PathBuf,
+}
+
+impl Source {
+    /// Nodes have their own `/var` and `/run`, so this copies files from there to the cluster's directory.
+    pub fn for_nodes(&self, profile: &Profile) -> anyhow::Result<Self> {
+        let visible = |file: &Path, name: &str| {
+            let found = file.canonicalize()?;
+            if !found.starts_with("/var") && !found.starts_with("/run") {
+                return anyhow::Ok(found);
+            }
+            let directory = profile.directory().join("restored-from");
+            files::private_directory(&directory)?;
+            std::fs::copy(found, directory.join(name))?;
+            Ok(directory.join(name))
+        };
+        let visible = |file: &Path, name| {
+            visible(file, name).with_context(|| format!("failed to read {}", file.display()))
+        };
+        Ok(Self {
+            backup: visible(&self.backup, "backup")?,
+            key_file: visible(&self.key_file, "passphrase")?,
+        })
+    }
 }
 
 /// Why a machine is started.

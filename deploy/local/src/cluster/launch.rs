@@ -274,10 +274,16 @@ impl Cluster {
             }
             None => {}
         }
+        let source;
         let start = match token {
             Some(_) => Start::Join,
             None if machine == self.first_server()? && !self.is_made(machine) => {
-                Start::Bootstrap(self.source.as_ref())
+                source = self
+                    .source
+                    .as_ref()
+                    .map(|source| source.for_nodes(profile))
+                    .transpose()?;
+                Start::Bootstrap(source.as_ref())
             }
             None => Start::Resume,
         };

@@ -36,11 +36,14 @@ const SHARED: [&str; 8] = [
 const SYSTEM: [&str; 7] = ["bin", "boot", "etc", "lib", "nix", "sbin", "usr"];
 /// The other entries of `/run` belong to the host's services, which a node must not take for its own.
 const OF_RUN: [&str; 6] = ["udev", "user", "media", "current-system", "wrappers", "WSL"];
+/// On SUSE, `/etc/ssl` has links to this directory.
+const SUSE_CERTIFICATES: &str = "/var/lib/ca-certificates";
 /// A directory with more entries is shown as a whole, because each entry would take a mount.
 const MAX_ENTRIES: usize = 200;
 
 /// Makes `root` the root directory of the calling thread's mount namespace, whose mounts must not be shared.
 pub fn enter(root: &Path) -> anyhow::Result<()> {
+    let root = &fs::canonicalize(root)?;
     let mut root = Root::prepare(root).context("failed to prepare the root directory")?;
     for entry in fs::read_dir("/")? {
         let path = entry?.path();
@@ -50,11 +53,11 @@ pub fn enter(root: &Path) -> anyhow::Result<()> {
     let of_run = OF_RUN.map(|name| Path::new("/run").join(name));
     // The program and the user's directories may be anywhere.
     let program = std::env::current_exe()?;
-    for path in of_run.iter().chain(
-        [&program]
-            .into_iter()
-            .filter(|program| program.starts_with("/var")),
-    ) {
+    let of_var = [program, SUSE_CERTIFICATES.into()];
+    for path in of_run
+        .iter()
+        .chain(of_var.iter().filter(|path| path.starts_with("/var")))
+    {
         root.show_read_only(path)
             .with_context(|| format!("failed to show {}", path.display()))?;
     }
@@ -76,6 +79,15 @@ pub fn enter(root: &Path) -> anyhow::Result<()> {
     for path in shared {
         root.bind(&path)
             .with_context(|| format!("failed to share {}", path.display()))?;
+    }
+    for path in SHARED
+        .map(Path::new)
+        .into_iter()
+        .filter(|path| path.is_symlink() && path.exists())
+    {
+        let own = root.inside(path);
+        fs::create_dir_all(own.parent().unwrap_or(&own))?;
+        link(&fs::canonicalize(path)?, &own)?;
     }
     root.pivot().context("failed to change the root directory")
 }
