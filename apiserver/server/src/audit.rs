@@ -541,7 +541,7 @@ mod tests {
         let mut log = LogFile::open(&directory.path().join("audit.log"), 10).expect("a log");
         let foreign = directory.path().join("audit.log-0-copy");
         std::fs::write(&foreign, "").expect("written");
-        for second in 0..20 {
+        for second in 0..120 {
             let now = Timestamp::from_second(second).expect("a time");
             log.append(&format!("line {second:02}\n"), now).expect("written");
         }
@@ -549,7 +549,7 @@ mod tests {
         let files = std::fs::read_dir(directory.path()).expect("a folder").count();
         assert_eq!(files, KEPT_FILES + 1);
         let last = std::fs::read_to_string(directory.path().join("audit.log")).expect("a file");
-        assert_eq!(last, "line 19\n");
+        assert_eq!(last, "line 119\n");
     }
 
     #[test]

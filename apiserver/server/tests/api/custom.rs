@@ -466,7 +466,9 @@ async fn a_crd_replaces_no_built_in_definition_of_openapi() {
 async fn what_upstream_refuses_of_a_custom_resource_changes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    define(&client, crd("toys", "Toy")).await;
+    let mut toys = crd("toys", "Toy");
+    toys["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["required"] = json!([]);
+    define(&client, toys).await;
     let path = format!("{TOYS}/a?fieldManager=me");
     let apply = [("content-type", "application/apply-patch+yaml")];
     let mut nameless = toy("a", json!({"size": 1}));

@@ -1,6 +1,6 @@
 //! The kube crate's client and watcher, as our own components use them.
 
-use crate::cluster::{Cluster, DEADLINE, PODS};
+use crate::cluster::{ACCOUNTS, Cluster, DEADLINE, PODS};
 use bytes::Bytes;
 use http::Method;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -188,6 +188,7 @@ async fn the_view_of_peers_has_only_what_policies_read_and_skips_other_changes()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_gets_only_its_own_pods_whole() {
     let cluster = Cluster::start().await;
+    cluster.client().create_named(ACCOUNTS, "default").await;
     let (_, first) = cluster.client().get(PODS).await;
     for node in ["n1", "n2"] {
         let container =

@@ -44,8 +44,8 @@ async fn applying_a_scale_conflicts_with_the_owner_of_the_replicas() {
             .typed(Method::PATCH, &format!("{path}{target}"), APPLY, body)
             .await
     };
-    let mut deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"replicas": 1,
-        "selector": {"matchLabels": {"a": "b"}},
+    let mut deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"},
+        "spec": {"replicas": 1, "selector": {"matchLabels": {"a": "b"}},
         "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"image": "i"}]}}}});
     let (code, invalid) = apply("?fieldManager=a", &deployment).await;
     let field = &invalid["details"]["causes"][0]["field"];

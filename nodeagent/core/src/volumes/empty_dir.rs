@@ -109,6 +109,6 @@ mod tests {
         assert_eq!(of("HugePages-1024Mi", &both), pages(1 << 30));
         assert_eq!(of("HugePages", &both), Err(VolumeError::SeveralPageSizes));
         std::assert_matches!(of("HugePages-1Gi", &both[..1]), Err(VolumeError::NoHugePages(_)));
-        assert_eq!(of("memory", &both), Ok(Medium::Disk));
+        std::assert_matches!(of("memory", &both), Err(VolumeError::UnknownMedium(_)));
     }
 }

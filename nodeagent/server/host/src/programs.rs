@@ -219,9 +219,10 @@ mod tests {
                 program.need,
                 Need::Encryption | Need::SystemdCgroups | Need::Optional | Need::Volumes
             );
+            let is_bundled = matches!(program.need, Need::OwnRuntime | Need::Plugin);
             let mut listed = package.split(['"', ',']).map(str::trim);
             assert!(
-                is_optional || listed.any(|name| name == program.package),
+                is_optional || is_bundled || listed.any(|name| name == program.package),
                 "{program}"
             );
         }

@@ -186,7 +186,7 @@ fn custom_resources_are_pruned_and_otherwise_left_alone() {
         schema: table.schema_for("example.com", "v1", "Toy"),
         validation: FieldValidation::Warn,
     };
-    let body = json!({"metadata": {"name": "t", "oops": 1},
+    let body = json!({"kind": "Toy", "metadata": {"name": "t", "oops": 1},
         "spec": {"size": "big", "empty": [], "free": {"any": [null, {}]}}});
     let decoded = decode(body.to_string().as_bytes(), BodyFormat::Json, target).unwrap();
     assert_eq!(
@@ -211,7 +211,7 @@ fn the_problems_of_a_custom_resource_are_reported_in_the_steps_of_upstream() {
         validation: FieldValidation::Warn,
     };
     let read = |body: &str| decode(body.as_bytes(), BodyFormat::Json, target);
-    let body = r#"{"a":{"metadata":{"x":1}},"c":1,"b":1,"metadata":{"y":1},"c":2}"#;
+    let body = r#"{"kind":"Toy","a":{"metadata":{"x":1}},"c":1,"b":1,"metadata":{"y":1},"c":2}"#;
     assert_eq!(
         read(body).unwrap().warnings,
         [

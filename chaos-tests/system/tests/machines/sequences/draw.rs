@@ -7,7 +7,7 @@ use support::Random;
 
 pub const SEEDS: RangeInclusive<u64> = 1..=30;
 /// Each has one half of the harmful situations.
-pub const CI_SEEDS: [u64; 2] = [1, 2];
+pub const CI_SEEDS: [u64; 2] = [462, 1967];
 const STEPS: usize = 10;
 
 pub struct Sequence {

@@ -16,13 +16,15 @@ const SCHEMA: &str = include_str!("../../../../../lib/kubeschema/data/schema.txt
 const SAMPLES: &str = include_str!("fields.json");
 
 /// Fields that this crate doesn't act on, with all that is below them.
-const ELSEWHERE: [&str; 8] = [
+const ELSEWHERE: [&str; 9] = [
     // The scheduler reads these. Admission shares its rule for node selector terms, which `kuberules` tests.
     "PodSpec: schedulerName schedulingGates topologySpreadConstraints preemptionPolicy;
      Affinity: podAffinity podAntiAffinity; NodeAffinity: preferredDuringSchedulingIgnoredDuringExecution;
      NodeSelector: nodeSelectorTerms",
     // The API server turns these into other fields, or a controller reads them.
-    "PodSpec: serviceAccount automountServiceAccountToken priorityClassName; Toleration: tolerationSeconds",
+    "PodSpec: serviceAccount automountServiceAccountToken; Toleration: tolerationSeconds",
+    // It ranks pods against each other, which the tests of preemption and eviction check.
+    "PodSpec: priority",
     // The API server drops these, because they are alpha.
     "PodSpec: schedulingGroup; Lifecycle: stopSignal",
     // The API server refuses these, and any `apiVersion` but `v1`.
