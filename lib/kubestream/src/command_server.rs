@@ -60,7 +60,7 @@ async fn accept(session: &mut Session, wanted: Streams) -> Option<Opened> {
         || (wanted.stderr && opened.stderr.is_none())
     {
         let stream = session.accept().await?;
-        match stream.headers.get("streamType") {
+        match stream.headers.get("streamtype") {
             Some("error") => opened.error = Some(stream),
             Some("stdin") => opened.stdin = Some(stream),
             Some("stdout") => opened.stdout = Some(stream),

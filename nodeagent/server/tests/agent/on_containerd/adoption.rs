@@ -98,7 +98,7 @@ async fn pods_outlive_the_change_from_the_machines_containerd_to_the_bundled_one
         agent = world.start();
         serves_the_pod().await;
         assert!(is_bundled());
-        let stop = "/exec/default/p/c?command=touch&command=/w/stop&output=1";
+        let stop = "/exec/default/p/c?command=sh&command=-c&command=echo+%3E/w/stop&output=1";
         streams::exec("127.0.0.1:10250", stop, b"").await;
         let after = world
             .status("a container that runs again", |status| {

@@ -301,7 +301,7 @@ async fn the_node_pulls_with_the_ca_certificate_passwords_and_proxy_in_its_files
     let error = pull(&world, "eu.b.test/private:1")
         .await
         .expect_err("no password");
-    assert!(error.contains("401 Unauthorized"), "{error}");
+    assert!(error.contains("no basic auth credentials"), "{error}");
     let docker = json!({"auths": {"*.b.test/private": {"auth": registry::AUTH}}});
     std::fs::write(world.config.kubelet_dir.join("config.json"), docker.to_string()).expect("a file");
     pull(&world, "eu.b.test/private:1")
