@@ -1,6 +1,6 @@
 //! Lets nothing start in a held namespace. Its pods exist, but get no node.
 
-use super::{Context, Operation, Outcome, Request};
+use super::{Context, Outcome, Request};
 use jsontree::Value;
 use kuberules::hold;
 use kubeview::core_v1::Pod;
@@ -42,7 +42,6 @@ fn starts_work(request: &Request<'_>, object: &Value) -> bool {
             .iter()
             .any(|owner| owner.kind() == "CronJob");
     }
-    let is_binding =
-        request.is("", "bindings") || (request.concerns("", "pods") && request.subresource == "binding");
-    request.operation == Operation::Create && is_binding
+    // Plugins see every kind of binding as an update of the pod.
+    request.concerns("", "pods") && request.subresource == "binding"
 }
