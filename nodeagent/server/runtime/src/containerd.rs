@@ -14,6 +14,7 @@ mod importer;
 mod predecessor;
 pub mod se_linux;
 pub mod snapshotter;
+mod without_cgroups;
 
 pub use images::{Preload, import_archive, preload, sync_images};
 pub use importer::Importer;
@@ -264,6 +265,9 @@ impl Containerd {
         let imports = configuration::imports(own, version)?;
         let text = configuration::text(&self.config, version, &imports, self.may_lower_scores);
         configuration::write(&self.config_file, &text)?;
+        if !nodeagent_server_host::host::Cgroups::are_available() {
+            without_cgroups::write(&self.config)?;
+        }
 
         let program = programs::find(&own.program.to_string_lossy()).unwrap_or_else(|| own.program.clone());
         let mut revision = surroundings()?.with(printed).with_file(program).with(text);

@@ -33,9 +33,6 @@ pub(super) fn text(
 ) -> String {
     let run = &config.run_dir;
     let own = &config.containerd;
-    let default = DEFAULT.parse().expect("a valid handler");
-    let is_replaced = own.handlers.iter().any(|handler| handler.name == DEFAULT);
-    let handlers = own.handlers.iter().chain((!is_replaced).then_some(&default));
     let (format, runtime, images) = if version < SECOND {
         (2, CRI, CRI)
     } else {
@@ -102,7 +99,10 @@ disabled_plugins = [
         imports = imports.join(", "),
         cri = cri_settings(own, version, may_lower_scores),
         cni_conf = quoted(&config.cni_conf_dir()),
-        handlers = handlers.map(|h| handler(config, runtime, h)).collect::<String>(),
+        handlers = handlers(own)
+            .iter()
+            .map(|h| handler(config, runtime, h))
+            .collect::<String>(),
         certs = quoted(&hosts_dir(config)),
     )
 }
@@ -112,11 +112,6 @@ disabled_plugins = [
 fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool) -> String {
     let pause = toml_string(&own.pause_image);
     let snapshotter = own.snapshotter.unwrap_or(super::snapshotter::DEFAULT);
-    let cgroups = if Cgroups::are_available() {
-        ""
-    } else {
-        "\n  disable_cgroup = true"
-    };
     let of_runtime = format!(
         "  enable_selinux = {}
   # Without CAP_SYS_RESOURCE the score cannot be lowered, and every pod would fail.
@@ -125,7 +120,7 @@ fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool
   tolerate_missing_hugetlb_controller = true
   max_container_log_line_size = 16384
   enable_unprivileged_ports = true
-  enable_unprivileged_icmp = true{cgroups}",
+  enable_unprivileged_icmp = true",
         own.applies_se_linux, !may_lower_scores, !own.shares_namespaces
     );
     if version < SECOND {
@@ -193,6 +188,13 @@ pub(super) fn has_private_namespaces(content: &[u8]) -> bool {
     String::from_utf8_lossy(content).contains(&format!("{PRIVATE_NAMESPACES} = true"))
 }
 
+/// Returns the configured handlers, with the default one.
+pub(super) fn handlers(own: &ContainerdConfig) -> Vec<RuntimeHandler> {
+    let is_replaced = own.handlers.iter().any(|handler| handler.name == DEFAULT);
+    let default = (!is_replaced).then(|| DEFAULT.parse().expect("a valid handler"));
+    own.handlers.iter().cloned().chain(default).collect()
+}
+
 fn handler(config: &NodeAgentConfig, plugin: &str, handler: &RuntimeHandler) -> String {
     let runtimes = format!(r#"plugins."{plugin}".containerd.runtimes"#);
     let name = &handler.name;
@@ -204,6 +206,10 @@ fn handler(config: &NodeAgentConfig, plugin: &str, handler: &RuntimeHandler) -> 
         }
         return text;
     }
+    let program = match Cgroups::are_available() {
+        true => program,
+        false => quoted(&super::without_cgroups::path(config, handler)),
+    };
     // Give each handler its own state directory, because OCI runtimes store container state in
     // different formats.
     let root = match name.as_str() {
