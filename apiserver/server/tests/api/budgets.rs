@@ -310,7 +310,7 @@ async fn custom_resources_with_long_lists_cost_about_their_text() {
         .create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", toys)
         .await;
     // As structs, five of them would fill the namespace.
-    let toy = json!({"metadata": {"generateName": "t"}, "parts": vec![json!({"a": 1}); 4000]});
+    let toy = json!({"apiVersion": "example.com/v1", "kind": "Toy", "metadata": {"generateName": "t"}, "parts": vec![json!({"a": 1}); 4000]});
     for _ in 0..10 {
         let (_, stored) = client
             .post_until(TOYS, |_| toy.clone(), |code, _| code == 201)

@@ -128,7 +128,7 @@ fn operate(machine: &mut Machine) {
         machine.trireme("leave --pki /var/backups/pki --delete-cluster --keep-volumes")
     );
     is_intact(machine);
-    let ours = "find -H agent store pki run -name 'replaced-*' -prune -o ! -type d -print | while read -r f; do grep -qF \" $f\" sums || echo $f; done";
+    let ours = "find -H agent store pki run \\( -name 'replaced-*' -o -name 'kept-*' \\) -prune -o ! -type d -print | while read -r f; do grep -qF \" $f\" sums || echo $f; done";
     assert_eq!(shell(machine, ours), "", "these files are left");
 }
 

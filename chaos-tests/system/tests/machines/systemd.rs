@@ -54,7 +54,7 @@ fn systemd_looks_after_a_machine() {
     let unit = "/etc/systemd/system/trireme-server.service";
     let current = machine.sh(&format!("cat {unit}"));
     machine.sh(&format!(
-        "sed -i -e 1d -e '/^Condition/d;/^StartLimit/d;/^OOM/d' -e 's/^After=.*/After=network-online.target/' {unit}"
+        "sed -i -e 1d -e '/^Condition/d;/^StartLimit/d;/^OOM/d;/^MemorySwap/d' -e 's/^After=.*/After=network-online.target/' {unit}"
     ));
     // The server has to notify systemd also if it refuses requests without credentials.
     machine.sh("echo 'anonymous-auth: false' >> /etc/trireme/server.yaml");

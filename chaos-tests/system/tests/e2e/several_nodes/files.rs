@@ -54,7 +54,14 @@ pub fn each_node_has_its_own(world: &World) {
         } else {
             pods[0]
         };
-        let found = world.kubectl(&["exec", pods[0], "--", "cat", &format!("/v/{index}/member")]);
+        let found = world.kubectl(&[
+            "exec",
+            pods[0],
+            "--",
+            "sh",
+            "-c",
+            &format!("cat /v/{index}/member"),
+        ]);
         assert_eq!(found.trim(), writer, "{path}");
     }
     assert_eq!(

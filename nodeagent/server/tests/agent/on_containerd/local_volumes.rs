@@ -67,7 +67,7 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
         claim(&world, "outer", json!({"local": {"path": root.join("outer")}})),
         json!({"name": "work", "emptyDir": {}}),
     ];
-    let script = "echo x >> /disk/file; echo > /work/file > /outer/inner/file; cat /proc/mounts; echo done; trap exit TERM; sleep 1000 & wait";
+    let script = "echo x >> /disk/file; echo > /work/file > /outer/inner/file; echo done; trap exit TERM; sleep 1000 & wait";
     let spec = |group: u32| {
         json!({"nodeName": config.node_name, "securityContext": {"fsGroup": group}, "volumes": volumes,
             "containers": [{"name": "c", "image": "localhost/test/busybox:1", "command": ["sh", "-c", script],
@@ -78,13 +78,10 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
     world.pod(spec(1000));
     world.status("a ready pod", is_ready).await;
     eventually("the log", || world.log("c", 0).contains("F done")).await;
-    let log = world.log("c", 0);
-    assert!(
-        log.lines()
-            .any(|line| line.contains(" /link ") && line.contains("noexec")),
-        "{log}"
-    );
     let dir = config.kubelet_dir.join("pods").join(uid(&world));
+    // From 1.2 on, runc clears such flags inside the container, also under a kubelet.
+    let options = shell(&dir, "findmnt -no OPTIONS -M volumes/*local-volume/pv-link");
+    assert!(options.contains("noexec"), "{options}");
     assert_eq!(
         shell(&dir, "find * -name file -o -type l | LC_ALL=C sort | xargs"),
         "volume-subpaths/pv-disk/c/0/file volumeDevices/kubernetes.io~local-volume/pv-raw \
