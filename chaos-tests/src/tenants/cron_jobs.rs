@@ -1,7 +1,8 @@
 //! Has a CronJob that forbids concurrent runs, and makes the next run due as soon as one has started.
 //!
 //! A CronJob runs at most once a minute, which is too rare for a world. So this one last ran half a day ago,
-//! and each new schedule names the minute after the last run. The controller then catches up on that run.
+//! and each new schedule names the minute after the last run. Without the time of that change, the controller
+//! catches up on that run.
 
 use super::requests::path_of;
 use super::{Tenant, exiting_pod};
@@ -33,6 +34,8 @@ pub(super) async fn run(tenant: &Tenant) {
             tenant
                 .change(&path, &json!({"spec": {"schedule": daily_at(due)}}))
                 .await;
+            let unmarked = json!({"metadata": {"annotations": {"trireme.io/schedule-changed": null}}});
+            tenant.change(&path, &unmarked).await;
             let starts = async || {
                 let status = tenant.get(&path).await?["status"].take();
                 ensure!(text(&status, "/lastScheduleTime") == due.to_string(), "{status}");

@@ -271,6 +271,7 @@ fn an_attachment_whose_volume_has_another_disk_stays_until_that_volume_is_gone()
         let spec =
             json!({"attacher": "example.com", "nodeName": "n1", "source": {"persistentVolumeName": "pv"}});
         let name = format!("csi-{}", "0".repeat(64));
+        api.put("nodes", "", "n1", json!({}));
         api.put("volumeattachments", "", &name, json!({"spec": spec}));
         let scene = Scene::start_with(&world, &["persistentvolume-attach-detach-controller"], |_| {
             Faults::NONE
