@@ -34,7 +34,7 @@ pub(super) async fn run(tenant: &Tenant) {
             tenant
                 .change(&path, &json!({"spec": {"schedule": daily_at(due)}}))
                 .await;
-            let unmarked = json!({"metadata": {"annotations": {"trireme.io/schedule-changed": null}}});
+            let unmarked = json!({"metadata": {"annotations": {"trireme.io/schedule-changed": ""}}});
             tenant.change(&path, &unmarked).await;
             let starts = async || {
                 let status = tenant.get(&path).await?["status"].take();

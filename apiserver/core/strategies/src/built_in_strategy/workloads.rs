@@ -105,9 +105,11 @@ impl Hooks for Workloads {
 }
 
 /// Records when a CronJob's schedule changes, so that the controller doesn't apply the new one to the past.
+/// The record survives a writer that doesn't know it. One that empties it asks for the missed run.
 pub(super) fn note_schedule_change(new: &mut Value, old: &Value, now: &str) {
     let [after, before] = [&*new, old].map(|cron| CronJob::new(cron).spec());
     let changed = match (after.schedule(), after.time_zone()) == (before.schedule(), before.time_zone()) {
+        true if tree::annotation(new, SCHEDULE_CHANGED) == Some("") => None,
         true => tree::annotation(old, SCHEDULE_CHANGED),
         false => Some(now),
     };
