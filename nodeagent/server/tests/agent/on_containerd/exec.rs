@@ -43,9 +43,9 @@ async fn a_command_gets_all_of_its_input_whatever_it_does_with_its_outputs() {
     }
     // An empty input ends, and an input that isn't read is no error.
     for _ in 0..10 {
-        assert_eq!(run(&["wc", "-c"], b"").await.0.trim(), "0");
+        assert_eq!(run(&["busybox", "wc", "-c"], b"").await.0.trim(), "0");
     }
-    let (first, _, status) = run(&["head", "-c", "3"], &dump).await;
+    let (first, _, status) = run(&["busybox", "head", "-c", "3"], &dump).await;
     assert_eq!((&*first, &status["status"]), ("xxx", &json!("Success")));
 
     // The command has the container's user, environment and restrictions.
