@@ -9,7 +9,7 @@
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 //! - A node shares the entries that the host's `/etc` had at its start. A new entry directly in `/etc` isn't
-//!   shared: the host's appears at the cluster's next start, and the node's is lost then.
+//!   shared: the host's appears at the cluster's next start, and the node's lasts only if it has its own root.
 
 mod root;
 mod view;
@@ -45,6 +45,8 @@ pub const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
 /// The agent's directory for sockets and other runtime state.
 const RUN: &str = "/run/trireme-agent";
+/// Where a node with its own root keeps the entries that it adds to `/etc`.
+const OWN_ETC: &str = "/var/lib/trireme-etc";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The `f_type` of a file that pins a namespace (statfs(2), `NSFS_MAGIC`).
 const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
@@ -124,7 +126,9 @@ fn set_up(root: Option<&Path>, binds: &[(PathBuf, PathBuf)], resolv_conf: &Path)
     }
     let is_own =
         |entry: &Path| entry == RESOLV_CONF || binds.iter().any(|(_, target)| target.starts_with(entry));
-    private_directory::cover(Path::new("/etc"), ".host", |entry| !is_own(entry))?;
+    let lasting = root.map(|_| Path::new(OWN_ETC));
+    private_directory::cover_with(lasting, Path::new("/etc"), ".host", |entry| !is_own(entry))?;
+    files::remove(Path::new(RESOLV_CONF))?;
     std::os::unix::fs::symlink(resolv_conf, RESOLV_CONF)?;
     for (source, target) in binds {
         private_directory::attach(&private_directory::tree(source)?, target)?;

@@ -31,15 +31,32 @@ pub fn within(namespace: &Path, work: impl FnOnce() -> anyhow::Result<()> + Send
 /// stays inside of it, under the name `original`.
 /// An overlay wouldn't do, because it can't copy up what belongs to the machine's root.
 pub fn cover(directory: &Path, original: &str, keeps: impl Fn(&Path) -> bool) -> anyhow::Result<()> {
+    cover_with(None, directory, original, keeps)
+}
+
+/// Like [`cover`]. If there is a `lasting` directory, new entries are kept there, and return with the next call.
+pub fn cover_with(
+    lasting: Option<&Path>,
+    directory: &Path,
+    original: &str,
+    keeps: impl Fn(&Path) -> bool,
+) -> anyhow::Result<()> {
     let machines = tree(directory)?;
     let attempt = || {
-        mount("tmpfs", directory, "tmpfs", MountFlags::empty(), c"mode=755")?;
+        match lasting {
+            Some(lasting) => {
+                fs::create_dir_all(lasting)?;
+                fs::set_permissions(lasting, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+                attach(&tree(lasting)?, directory)?;
+            }
+            None => mount("tmpfs", directory, "tmpfs", MountFlags::empty(), c"mode=755")?,
+        }
         attach(&machines, &directory.join(original))?;
         for entry in fs::read_dir(directory.join(original))? {
             let entry = entry?;
             let shown = directory.join(entry.file_name());
             match entry.file_type()? {
-                _ if !keeps(&shown) => {}
+                _ if !keeps(&shown) || !make_way(&shown)? => {}
                 kind if kind.is_symlink() => symlink(entry.path().read_link()?, &shown)?,
                 kind if kind.is_dir() => {
                     fs::create_dir(&shown)?;
@@ -53,6 +70,15 @@ pub fn cover(directory: &Path, original: &str, keeps: impl Fn(&Path) -> bool) ->
         anyhow::Ok(())
     };
     attempt().with_context(|| format!("failed to mount a private {}", directory.display()))
+}
+
+/// Removes the link or the mount point that an earlier [`cover_with`] has left. Returns false if there is data.
+fn make_way(path: &Path) -> io::Result<bool> {
+    match path.symlink_metadata() {
+        Err(_) => Ok(true),
+        Ok(found) if found.is_symlink() => fs::remove_file(path).map(|()| true),
+        Ok(found) => Ok(found.is_dir() && fs::remove_dir(path).is_ok()),
+    }
 }
 
 /// Returns a copy of the directory's mounts, which stays usable when the directory is covered.

@@ -20,6 +20,8 @@ pub fn each_node_has_its_own(world: &World) {
         "/etc/N",
         "/tmp/N/deep",
         "/home/N",
+        "/dev/shm/N",
+        "/usr/local/N",
     ]
     .map(|path| path.replace('N', name));
     let others = [&of_host, of_user.path()].map(|path| path.to_string_lossy().into_owned());
@@ -77,6 +79,15 @@ pub fn each_node_has_its_own(world: &World) {
         let refusal = world.trireme_refused(&["ssh", "1", "--", "touch", &format!("{directory}/{name}")]);
         assert!(refusal.contains("Read-only"), "{refusal}");
     }
+    // What a node adds to `/etc` is on its disk, so it outlasts the node's mounts.
+    world.trireme(&[
+        "ssh",
+        "1",
+        "--",
+        "test",
+        "-s",
+        &format!("/var/lib/trireme-etc/{name}/member"),
+    ]);
     world.kubectl(&["delete", "daemonset/files", "--cascade=foreground"]);
     fs::remove_file(of_host.join("member"))
         .and_then(|()| fs::remove_dir(&of_host))
