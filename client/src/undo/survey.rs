@@ -213,12 +213,20 @@ impl Survey<'_> {
             match self.read(resource, namespace, &stories, role).await {
                 // One missing value fails a whole list, but the other objects can still return.
                 Err(error) if api::is_status(&error, 410) => match &mut split(stories)[..] {
-                    [only] => self.give_up(only, role, "the history doesn't have its values"),
+                    [only] => self.give_up(
+                        only,
+                        role,
+                        "the history doesn't have its values, or you couldn't read them then",
+                    ),
                     parts => open.extend(parts.iter_mut().rev().map(std::mem::take)),
                 },
-                cases => self
-                    .cases
-                    .extend(cases.with_context(|| format!("failed to read the earlier {plural}"))?),
+                cases => {
+                    let cases = cases.with_context(|| format!("failed to read the earlier {plural}"))?;
+                    let (erased, cases): (Vec<_>, Vec<_>) = cases.into_iter().partition(is_erased);
+                    let erased = erased.into_iter().map(|case| (case.name, case.story));
+                    self.give_up(&erased.collect(), role, "its earlier values were erased");
+                    self.cases.extend(cases);
+                }
             }
         }
         Ok(())
@@ -291,6 +299,13 @@ impl Survey<'_> {
         }
         Ok(cases)
     }
+}
+
+/// Whether the object existed at the point of return, but a list of that moment leaves it out.
+fn is_erased(case: &Case) -> bool {
+    let first = case.story.first();
+    case.earlier.is_none()
+        && first.is_some_and(|first| first.without_values && first.change.r#type != ChangeType::Created)
 }
 
 /// Returns a part for each object, and one for all records of Helm, which are judged together.

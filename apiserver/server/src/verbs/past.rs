@@ -11,7 +11,7 @@ use crate::history::{
 };
 use crate::http::Response;
 use crate::state::State;
-use crate::store::layout::LEASES;
+use crate::store::layout::{ERASURE, LEASES};
 use crate::store::{Pager, read_object};
 use crate::turns::Lane;
 use apiserver_core::authorization::node_name_of;
@@ -87,12 +87,21 @@ pub(crate) async fn list_history(
                     "this moment is before the namespace's creation, or before you were allowed to list Secrets",
                 ));
             }
-            let listed = match list_entries(state, resource, call, &options).await {
-                Err(error) if error.code == 410 => {
-                    let past = Past::new(state, history?, resource).await?;
-                    past.list(call, &options).await?
+            let from_history = async || {
+                Past::new(state, history?, resource)
+                    .await?
+                    .list(call, &options)
+                    .await
+            };
+            // The store has erased values until its compaction, so only the history may answer for them.
+            let (erasure, _) = state.store.get(ERASURE).await?;
+            let listed = if revision != 0 && erasure.is_some_and(|erasure| revision < erasure.mod_revision) {
+                from_history().await?
+            } else {
+                match list_entries(state, resource, call, &options).await {
+                    Err(error) if error.code == 410 => from_history().await?,
+                    listed => listed?,
                 }
-                listed => listed?,
             };
             return super::list_body::respond(state, call, resource, listed).await;
         }

@@ -37,6 +37,18 @@ fn an_impersonated_leak_is_attributed_and_erased(world: &World) {
         "{}",
         history()
     );
+    let undo = world
+        .trireme_command(&["undo", "configmap/leak", "-n=kube-public", "--yes"])
+        .output();
+    let undo = undo.expect("trireme");
+    assert!(
+        !undo.status.success() && format!("{undo:?}").contains("were erased"),
+        "{undo:?}"
+    );
+    assert_eq!(
+        kubectl("get configmap leak -n kube-public -o=jsonpath={.data.p}"),
+        "none"
+    );
 }
 
 pub fn a_deleted_namespace_serves_again(world: &World) {
