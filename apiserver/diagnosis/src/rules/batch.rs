@@ -117,12 +117,20 @@ pub(super) fn cron_job(context: &Context<'_>, cron_job: &Value) -> Option<Findin
     let view = CronJob::new(cron_job);
     let spec = view.spec();
     let stated = format!("Its schedule is {}", spec.schedule());
-    let last = view
+    let last: jiff::Timestamp = view
         .status()
         .last_schedule_time()
         .or(view.metadata().creation_timestamp())?
         .parse()
         .ok()?;
+    // The controller applies no new schedule to the past.
+    let changed = view
+        .metadata()
+        .annotations()
+        .get(kuberules::well_known::SCHEDULE_CHANGED);
+    let last = changed
+        .and_then(|time| time.parse().ok())
+        .map_or(last, |changed| last.max(changed));
     let schedule = cron::zone(spec.time_zone().unwrap_or(""))
         .and_then(|zone| cron::Schedule::parse(spec.schedule(), zone).ok());
     let Some(due) = schedule.and_then(|schedule| schedule.next(last)) else {
