@@ -131,6 +131,9 @@ a Job without its account:
 a missed run:
   CronJob report: {status: {lastScheduleTime: 300 ago}}
   problems: ["missed a run"]
+a run that only a new schedule has in the past:
+  CronJob report: {metadata: {annotations: {trireme.io/schedule-changed: 0 ago}}, status: {lastScheduleTime: 300 ago}}
+  problems: []
 an impossible date:
   CronJob report: {spec: {schedule: 0 0 31 2 *}}
   problems: ["never due"]
