@@ -143,8 +143,6 @@ fn later_machines_get_loaded_images_and_use_backups() {
 fn the_backups_of_a_deleted_cluster_stay_and_restore_it() {
     let lan = lan();
     let mut server = lan.machine(1);
-    let refusal = server.refuses("init --pod-manifest-path /tmp/manifests");
-    assert!(refusal.contains("only root can write"), "{refusal}");
     init(&mut server, "--no-node");
     server.kubectl("create configmap saved");
     let find = |server: &Machine, name: &str| {

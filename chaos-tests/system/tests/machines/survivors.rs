@@ -69,7 +69,7 @@ fn a_node_that_has_seen_the_recovered_store_refuses_the_former_one() {
     server.sh(&format!("cp -a /var/backups/former/. {DATA}"));
     server.start_until_ready("init");
     server.kubectl("run outdated --image=trireme/hello:1 --overrides={\"spec\":{\"tolerations\":[{\"operator\":\"Exists\"}]}}");
-    worker.start("join");
+    worker.start(&format!("join {}", server.address));
     worker.logs("a restore or a quorum reset has replaced");
     let phase = "get pod outdated -o jsonpath={.status.phase}";
     assert_eq!(server.kubectl(phase), "Pending");

@@ -156,3 +156,16 @@ impl fmt::Display for Range {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Range;
+
+    #[test]
+    fn a_directory_that_root_obeys_is_no_public_one() {
+        assert!(Range::TrustedFolder.contains("/etc/kubernetes/manifests"));
+        for path in ["/tmp", "/var/tmp/pods", "/etc/../tmp/pods", "pods"] {
+            assert!(!Range::TrustedFolder.contains(path), "{path}");
+        }
+    }
+}
