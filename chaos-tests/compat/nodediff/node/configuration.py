@@ -25,7 +25,8 @@ def containerd(job: Job) -> list[str]:
     _write("/etc/cni/net.d/10-pods.conflist", {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]})
     Path("/run/containerd.toml").write_text(CONTAINERD)
     # The kubelet's results were recorded on the machine's runtime.
-    return ["env", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "containerd", "--config=/run/containerd.toml", "--log-level=warn"]
+    path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
+    return ["env", path, "containerd", "--config=/run/containerd.toml", "--log-level=warn"]
 
 
 def agent(job: Job) -> list[str]:
