@@ -68,6 +68,7 @@ mod patching;
 mod permits;
 mod private_key;
 mod reachability;
+mod replicas;
 mod reviews;
 mod revocation;
 mod scale;

@@ -13,7 +13,6 @@ mod policy;
 mod service;
 
 pub(crate) use account_tokens::sync_token_secrets;
-pub(crate) use endpoints::{all_replicas_erase, earlier_release_runs};
 
 use crate::config::Presence;
 use crate::health::Health;

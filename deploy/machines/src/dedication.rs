@@ -3,7 +3,6 @@
 //! Only a change of the setting changes the taint, so an administrator can still add or remove it on one Node.
 //! Running pods aren't evicted.
 
-use crate::setup::CONTROL_PLANE;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Taint};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, PostParams};
@@ -12,6 +11,8 @@ use std::time::Duration;
 use trireme_config::api::{bounded, is_status, with_retries};
 use trireme_config::flags::Server;
 
+/// The label and the taint of control plane nodes, as in kubeadm.
+pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 /// The annotation of a Node that has been tainted because of the setting.
 const DEDICATED: &str = "trireme.io/dedicated";
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);

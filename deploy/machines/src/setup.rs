@@ -38,8 +38,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The controllers sign a node's serving certificate within a second.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The label for control plane nodes, as in kubeadm.
-pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+pub use crate::dedication::CONTROL_PLANE;
 
 /// The API server refuses the node's certificate for good.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@
 
 use super::FrontProxyCa;
 use crate::objects::fetch;
-use crate::startup::earlier_release_runs;
+use crate::replicas::earlier_release_runs;
 use crate::state::State;
 use crate::verbs::{change_existing, delete_object};
 use crate::writer::Writer;

@@ -8,7 +8,7 @@ use super::{History, HistoryError};
 use crate::access::check_permission;
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
-use crate::startup::all_replicas_erase;
+use crate::replicas::all_replicas_erase;
 use crate::state::State;
 use crate::store::layout::ERASURE;
 use crate::store::{Put, Replacement};

@@ -4,54 +4,17 @@
 //! pkg/controlplane/reconcilers/lease.go (Kubernetes 1.36), with the port as part of the key.
 
 use crate::ownership::{Next, Ownership};
+use crate::replicas::{PREFIX, Record, VERSION, own_key};
 use crate::state::State;
 use crate::verbs::change_object;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-const PREFIX: &str = "/registry/masterleases/";
 const LEASE_TTL: Duration = Duration::from_secs(15);
-/// The record of earlier releases, which keep the front proxy's CA in a Secret.
-const EARLIER_VALUE: &[u8] = b"{}";
-
-/// The version of a [`Record`]. Replicas with an earlier one ignore erasures of the history.
-const VERSION: u32 = 3;
-
-/// The value of the store key that marks a replica as live.
-#[derive(Serialize, Deserialize)]
-struct Record {
-    version: u32,
-    /// The replica's memory budget in bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    memory: Option<u64>,
-}
-
-/// Whether another live replica keeps the front proxy's CA in a Secret.
-pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
-    let end = crate::store::layout::prefix_end(PREFIX);
-    let replicas = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?.items;
-    let own = own_key(state).unwrap_or_default();
-    Ok(replicas
-        .iter()
-        .any(|replica| replica.key != own && replica.value == EARLIER_VALUE))
-}
-
-/// Whether all live replicas erase their history on request.
-pub(crate) async fn all_replicas_erase(state: &State) -> Result<bool, ApiError> {
-    let end = crate::store::layout::prefix_end(PREFIX);
-    let replicas = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?.items;
-    let own = own_key(state).unwrap_or_default();
-    let erases =
-        |value: &[u8]| serde_json::from_slice(value).is_ok_and(|record: Record| record.version >= VERSION);
-    Ok(replicas
-        .iter()
-        .all(|replica| replica.key == own || erases(&replica.value)))
-}
 
 /// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
@@ -86,19 +49,6 @@ pub(super) async fn leave(state: &State) -> Result<(), ApiError> {
     let Some(stored) = found else { return Ok(()) };
     state.store.delete(&own, stored.mod_revision).await?;
     reconcile(state).await
-}
-
-/// Returns this replica's store key. Returns `None` if pods can't reach the replica's address,
-/// which is then not listed.
-fn own_key(state: &State) -> Option<String> {
-    let ip: IpAddr = state.config.advertise_address.parse().ok()?;
-    if ip.is_loopback() || ip.is_unspecified() {
-        return None;
-    }
-    Some(format!(
-        "{PREFIX}{ip}|{}",
-        state.config.advertise_port.unwrap_or(6443)
-    ))
 }
 
 async fn reconcile(state: &State) -> Result<(), ApiError> {
