@@ -11,7 +11,6 @@ use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 const LEASE_TTL: Duration = Duration::from_secs(15);
