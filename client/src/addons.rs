@@ -16,6 +16,7 @@ pub use catalog::Wanted;
 
 use crate::advice::{self, Names};
 use crate::cluster::Cluster;
+use crate::command::On;
 use crate::output::Output;
 use anyhow::{Context as _, bail};
 use catalog::{ADDONS, Addon, BUILT_IN, Switch};
@@ -32,13 +33,13 @@ use trireme_host::output::explain;
 const WAIT_SECONDS: u64 = 300;
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum Command<S: Args> {
     /// List the add-ons with their state, and the features that are built in
-    List(List),
+    List(On<List, S>),
     /// Install or update add-ons, and wait until they work; or turn built-in parts on
-    Enable(Enable),
+    Enable(On<Enable, S>),
     /// Remove add-ons, or turn built-in parts off; stored data is kept
-    Disable(Disable),
+    Disable(On<Disable, S>),
 }
 
 #[derive(Debug, Args)]
@@ -76,11 +77,11 @@ struct Selection {
 }
 
 /// Runs a `trireme addons` subcommand.
-pub async fn run(command: &Command, cluster: &dyn Cluster) -> anyhow::Result<()> {
+pub async fn run(command: &Command<impl Args>, cluster: &dyn Cluster) -> anyhow::Result<()> {
     match command {
-        Command::List(options) => list(options, cluster).await,
-        Command::Enable(options) => enable(options, cluster).await,
-        Command::Disable(options) => disable(options, cluster).await,
+        Command::List(On { options, .. }) => list(options, cluster).await,
+        Command::Enable(On { options, .. }) => enable(options, cluster).await,
+        Command::Disable(On { options, .. }) => disable(options, cluster).await,
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 const FOR_ANY_CLUSTER: &[&str] = &[
     "status", "why", "history", "undo", "dashboard", "service", "image", "addons", "apply", "token",
     "backup save", "backup list", "backup verify", "backup schedule", "backup key",
-    "remove", "keys rotate", "keys revoke", "keys unrevoke", "server list", "server remove",
+    "remove", "keys rotate", "keys revoke", "keys unrevoke", "server list",
 ];
 const FOR_LOCAL_CLUSTERS: &[&str] = &[
     "start",

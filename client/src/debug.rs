@@ -7,13 +7,14 @@ mod mask;
 mod secret_index;
 
 use crate::cluster::Cluster;
+use crate::command::On;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum Command<S: Args> {
     /// Write a support bundle for a bug report: versions, state, objects and logs, without Secrets
-    Bundle(Bundle),
+    Bundle(On<Bundle, S>),
 }
 
 #[derive(Debug, Args)]
@@ -26,8 +27,8 @@ pub struct Bundle {
 }
 
 /// Runs a `trireme debug` subcommand.
-pub async fn run(command: &Command, cluster: &dyn Cluster) -> anyhow::Result<()> {
+pub async fn run(command: &Command<impl Args>, cluster: &dyn Cluster) -> anyhow::Result<()> {
     match command {
-        Command::Bundle(options) => bundle::write(options, cluster).await,
+        Command::Bundle(On { options, .. }) => bundle::write(options, cluster).await,
     }
 }

@@ -1,26 +1,25 @@
-//! The top-level command line, which combines the subcommands that the other crates and modules declare.
+//! The command tree. Each crate declares its own commands, under the names that the help shows, and this module
+//! combines them. [`aliases`] has their other names, and [`needs`] what must happen before each one runs.
 
 mod examples;
 mod headings;
 mod help;
-mod listings;
+mod needs;
 mod paths;
 #[cfg(test)]
 mod reference;
-mod selection;
 #[cfg(test)]
-mod tests;
+pub mod tests;
 mod tips;
-pub mod tree;
-
-pub use listings::Listing;
 
 use crate::{manual, version};
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
-use trireme_config::{config_file, flags, simulated_nodes};
+use trireme_config::{aliases, config_file, flags};
+use trireme_local::needs::Needs;
 use trireme_local::{minikube, sandbox};
+use trireme_machines::cli::Target;
 use trireme_machines::doctor;
 use trireme_machines::given_flags::GivenFlags;
 
@@ -29,24 +28,18 @@ use trireme_machines::given_flags::GivenFlags;
 #[command(
     name = "trireme",
     version = version::VERSION,
-    mut_subcommand("server", listings::add),
-    mut_subcommand("token", listings::add),
-    mut_subcommands(selection::add),
     propagate_version = true,
     max_term_width = 100,
     after_help = "`trireme up` starts a cluster on this machine; `trireme help COMMAND` explains a command.\n\
                   TRIREME_LOG sets the log level: `debug`, or `info,apiserver_server=debug`"
 )]
 pub struct Cli {
+    // As in minikube, `-p` may come before the command, or between its words. A command that acts on a local
+    // cluster declares the flag itself, and clap passes the value on. The others refuse or ignore it.
+    #[arg(short, long, global = true, hide = true)]
+    profile: Option<String>,
     #[command(subcommand)]
     pub command: Command,
-    #[arg(skip)]
-    pub listing: Listing,
-    /// The arguments of the innermost subcommand, with those that this module has added to it.
-    #[arg(skip)]
-    pub arguments: clap::ArgMatches,
-    #[arg(skip)]
-    pub invocation: sandbox::Invocation,
 }
 
 #[derive(Debug, Subcommand)]
@@ -55,7 +48,7 @@ pub enum Command {
     #[command(flatten)]
     Local(trireme_local::cli::Command),
     #[command(flatten)]
-    Client(trireme_client::Command),
+    Client(trireme_client::Command<Target>),
     #[command(flatten)]
     Bootstrap(trireme_machines::cli::Command),
     /// Check this machine and its cluster, and say how to repair each problem; exits with 4 if
@@ -64,84 +57,95 @@ pub enum Command {
     #[command(flatten)]
     Operations(trireme_machines::cli::operations::Command),
     #[command(flatten)]
-    Minikube(minikube::Command),
-    #[command(flatten)]
     Manual(manual::Command),
-    #[command(flatten)]
-    Role(flags::Command),
-    /// Run many nodes without containers in one process, to test a control plane at scale
-    SimulatedNodes(simulated_nodes::SimulatedNodes),
+    /// Run a server, a node agent or one component in the foreground
+    #[command(subcommand, after_help = "`trireme kvstore` runs a store member.")]
+    Run(flags::Command),
+    /// Run a store member; it speaks etcd v3 and takes etcd's flags
+    #[command(disable_help_flag = true, disable_version_flag = true)]
+    Kvstore(flags::Kvstore),
     /// The processes around a cluster without root or in a container; `up` starts them
     #[command(subcommand, hide = true, name = "enclosure")]
     Sandbox(sandbox::Command),
 }
 
-impl Cli {
-    /// Returns the command line as users see it, with the headings and examples of its help.
-    pub fn with_help() -> clap::Command {
-        help::complete(tree::visible(&Self::command()))
-    }
+/// A command line that was parsed.
+#[derive(Debug)]
+pub struct Invocation {
+    pub command: Command,
+    pub needs: Needs,
+    /// The arguments of the innermost subcommand.
+    pub arguments: ArgMatches,
+}
 
-    /// Turns the parser's error or help page into that of the visible tree. Hidden commands keep theirs.
-    fn explain(error: clap::Error, arguments: &[OsString]) -> clap::Error {
-        let is_unknown = |error: &clap::Error| error.kind() == ErrorKind::InvalidSubcommand;
-        match Self::with_help().try_get_matches_from(tree::to_visible(arguments.to_vec())) {
-            Err(visible) if !is_unknown(&visible) || is_unknown(&error) => tips::add(visible, arguments),
-            _ => error,
-        }
-    }
+/// Returns the command tree, with the headings and examples of its help.
+pub fn tree() -> clap::Command {
+    help::complete(Cli::command())
+}
 
-    /// Parses the arguments and the configuration file that they name.
-    /// Exits with a message if the arguments are invalid.
-    ///
-    /// # Errors
-    /// When the file can't be used, or a URL is given for a path.
-    pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
-        let typed = Vec::from_iter(arguments);
-        let mut program = Self::command();
-        let arguments = config_file::expand(&program, typed.clone())?;
-        let arguments = minikube::defaults::expand(arguments)?;
-        let file = config_file::named_in(&arguments);
-        let matches = program
-            .try_get_matches_from_mut(&arguments)
-            .unwrap_or_else(|error| {
-                if let Some(file) = file.filter(|_| error.kind() == ErrorKind::MissingRequiredArgument) {
-                    eprintln!(
-                        "trireme: {} lacks a setting; add it, or restore the file",
-                        file.display()
-                    );
-                }
-                Self::explain(error, &arguments).exit()
-            });
-        paths::refuse_urls(&program, &matches)?;
-        let mut cli =
-            Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program).exit());
-        let given = match &mut cli.command {
-            Command::Bootstrap(command) => command.machine_mut().map(|machine| &mut machine.given),
-            Command::Doctor(doctor) => Some(&mut doctor.given),
-            _ => None,
-        };
-        if let Some(given) = given
-            && let Some((name, matches)) = matches.subcommand()
-            && let Some(command) = program.find_subcommand(name)
+/// Parses the arguments and the configuration file that they name.
+/// Exits with a message if the arguments are invalid.
+///
+/// # Errors
+/// When the file can't be used, or a URL is given for a path.
+pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Invocation> {
+    let typed = aliases::resolve(arguments.collect());
+    let mut program = tree();
+    let words = config_file::expand(&program, typed.clone())?;
+    let words = minikube::defaults::expand(&program, words)?;
+    let matches = program.try_get_matches_from_mut(&words).unwrap_or_else(|error| {
+        if error.kind() == ErrorKind::MissingRequiredArgument
+            && let Some(file) = config_file::named_in(&words)
         {
-            *given = GivenFlags::from_matches(command, matches);
+            eprintln!(
+                "trireme: {} lacks a setting; add it, or restore the file",
+                file.display()
+            );
         }
+        tips::add(error, &words).exit()
+    });
+    let Cli { mut command, .. } =
+        Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program).exit());
+    let (mut declared, mut arguments) = (&program, &matches);
+    while let Some((name, inner)) = arguments.subcommand() {
+        declared = declared.find_subcommand(name).expect("the parser has found it");
+        arguments = inner;
+    }
+    paths::refuse_urls(declared, arguments)?;
+    note_given_flags(
+        &mut command,
+        || GivenFlags::from_matches(declared, arguments),
+        &typed,
+    )?;
+    let mut needs = needs::of(&command);
+    needs
+        .client
+        .paths
+        .extend(paths::named_by_user(declared, arguments));
+    Ok(Invocation {
+        command,
+        needs,
+        arguments: arguments.clone(),
+    })
+}
+
+/// Tells the commands that compare flags with a machine's settings which flags aren't defaults.
+fn note_given_flags(
+    command: &mut Command,
+    given: impl FnOnce() -> GivenFlags,
+    typed: &[OsString],
+) -> anyhow::Result<()> {
+    if let Command::Doctor(doctor) = command {
+        doctor.given = given();
+    } else if let Command::Bootstrap(command) = command
+        && let Some(machine) = command.machine_mut()
+    {
+        machine.given = given();
         // On a machine that is set up, an old copy of the cluster file must not undo what `apply`
         // has changed since.
-        if let Command::Bootstrap(command) = &mut cli.command
-            && let Some(machine) = command.machine_mut()
-            && !machine.directories.parts().is_empty()
-            && machine.cluster_file()?.is_some()
-        {
-            machine.given.retain(|flag| config_file::is_given(&typed, flag));
+        if !machine.directories.parts().is_empty() && machine.cluster_file()?.is_some() {
+            machine.given.retain(|flag| config_file::is_given(typed, flag));
         }
-        cli.listing = Listing::from_matches(&matches);
-        cli.invocation = sandbox::Invocation::from_matches(&program, &matches);
-        cli.arguments = matches;
-        while let Some((_, inner)) = cli.arguments.remove_subcommand() {
-            cli.arguments = inner;
-        }
-        Ok(cli)
     }
+    Ok(())
 }

@@ -9,23 +9,20 @@ mod manual;
 mod operations;
 mod version;
 
-use clap::FromArgMatches as _;
-use cli::{Cli, Command};
+use cli::{Command, Invocation};
 use connection::ChosenCluster;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_client::advice;
-use trireme_config::flags::{self, ServerAction, ServerRole};
 use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
-use trireme_local::{choice, commands, minikube, sandbox};
-use trireme_machines::cli::Target;
+use trireme_local::{choice, commands, sandbox};
 use trireme_machines::commands::doctor;
 use trireme_machines::{bootstrap, daemon, foreground};
 use trireme_memory as _;
-use trireme_roles::{member, simulated_nodes};
+use trireme_roles::member;
 
 /// Under this name, for example through a link, the binary runs a store member as a replacement for etcd.
 const ETCD: &str = "etcd";
@@ -41,12 +38,10 @@ fn main() -> ExitCode {
         Some(daemon::DNS_PROGRAM) => return daemon::run_dns_process(),
         _ => foreground::follow_parent()
             .and_then(|()| trireme_host::bundle::add_to_path())
-            .and_then(|()| cli::tree::execute_original())
-            .and_then(|()| minikube::accept_leading_profile())
             .and_then(|()| {
                 // The parser leaves a sparse heap behind.
                 let _pages = daemon::SmallPages::prefer();
-                Cli::read(std::env::args_os())
+                cli::read(std::env::args_os())
             })
             .and_then(run),
     };
@@ -63,41 +58,34 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(
-    Cli {
+fn run(invocation: Invocation) -> anyhow::Result<ExitCode> {
+    let Invocation {
         command,
-        listing,
+        needs,
         arguments,
-        invocation,
-    }: Cli,
-) -> anyhow::Result<ExitCode> {
-    if !matches!(command, Command::Role(_) | Command::SimulatedNodes(_)) {
+    } = invocation;
+    // A daemon outlives the reader of its log.
+    if !matches!(command, Command::Run(_) | Command::Kvstore(_)) {
         output::end_with_reader();
     }
-    let local = choice::make(&invocation)?;
-    if let Some(code) = sandbox::divert(&invocation, local.as_deref())? {
+    let local = choice::make(&needs, &arguments)?;
+    if let Some(code) = sandbox::divert(&needs, local.as_deref())? {
         return Ok(code);
     }
     match command {
         Command::Sandbox(command) => sandbox::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Local(command) => commands::run(command),
         Command::Client(command) => {
-            let cluster = ChosenCluster::new(Target::from_arg_matches(&arguments)?);
+            let cluster = ChosenCluster::new(command.selection().clone());
             single_threaded()?.block_on(command.run(&cluster))
         }
         Command::Doctor(options) => single_threaded()?.block_on(doctor(&options)),
         Command::Bootstrap(command) => {
-            bootstrap::run(command, listing.output, |name| Cluster::open(name)?.client())
-                .map(|()| ExitCode::SUCCESS)
+            bootstrap::run(command, |name| Cluster::open(name)?.client()).map(|()| ExitCode::SUCCESS)
         }
         Command::Operations(command) => operations::run(command),
-        Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
-        Command::Manual(command) => manual::run(&command, Cli::with_help()).map(|()| ExitCode::SUCCESS),
-        Command::Role(flags::Command::Server(ServerRole::Manage(ServerAction::List { directories }))) => {
-            output::end_with_reader();
-            operations::list_servers(&directories, listing.output).map(|()| ExitCode::SUCCESS)
-        }
-        Command::Role(command) => daemon::run(command),
-        Command::SimulatedNodes(options) => simulated_nodes::run(&options).map(|()| ExitCode::SUCCESS),
+        Command::Manual(command) => manual::run(&command, &cli::tree()).map(|()| ExitCode::SUCCESS),
+        Command::Run(command) => daemon::run(command),
+        Command::Kvstore(options) => Ok(member::run("trireme kvstore", &options.arguments)),
     }
 }

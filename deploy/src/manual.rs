@@ -2,7 +2,7 @@
 //! units for packages.
 
 #[cfg(test)]
-mod documentation;
+pub mod documentation;
 
 use anyhow::Context as _;
 use clap::Subcommand;
@@ -40,7 +40,7 @@ pub enum Command {
 }
 
 /// Runs the command. `cli` is the definition of the whole command line.
-pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
+pub fn run(command: &Command, cli: &clap::Command) -> anyhow::Result<()> {
     match command {
         Command::Completion { shell } => {
             print!("{}", String::from_utf8_lossy(&completion(*shell, cli)));
@@ -53,23 +53,28 @@ pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Man { directory } => {
-            let written =
-                std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(cli, directory));
+            let written = std::fs::create_dir_all(directory)
+                .and_then(|()| clap_mangen::generate_to(cli.clone(), directory));
             written.with_context(|| format!("failed to write manual pages to {}", directory.display()))
         }
     }
 }
 
-fn completion(shell: Shell, mut cli: clap::Command) -> Vec<u8> {
+fn completion(shell: Shell, cli: &clap::Command) -> Vec<u8> {
+    // The scripts would offer hidden commands and the hidden `-p`, and clap can't remove either.
+    let mut offered = clap::Command::new("trireme")
+        .version(crate::version::VERSION)
+        .propagate_version(true)
+        .subcommands(cli.get_subcommands().filter(|command| !command.is_hide_set()));
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut cli, "trireme", &mut script);
+    clap_complete::generate(shell, &mut offered, "trireme", &mut script);
     script
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Command, completion, run};
-    use crate::cli::Cli;
+    use crate::cli;
     use clap_complete::Shell;
     use std::process::Command as Process;
 
@@ -77,7 +82,7 @@ mod tests {
     fn bash_completes_commands_and_flags() {
         let directory = tempfile::tempdir().expect("a directory");
         let script = directory.path().join("trireme");
-        std::fs::write(&script, completion(Shell::Bash, Cli::with_help())).expect("written");
+        std::fs::write(&script, completion(Shell::Bash, &cli::tree())).expect("written");
         // Bash passes the command, the word to complete, and the previous word.
         let complete = |words: &[&str]| {
             let last = words.len() - 1;
@@ -108,7 +113,7 @@ mod tests {
             &Command::Man {
                 directory: directory.path().to_owned(),
             },
-            Cli::with_help(),
+            &cli::tree(),
         )
         .expect("written");
         for (page, flag) in [("trireme-up.1", "topology"), ("trireme-backup-save.1", "key")] {

@@ -25,7 +25,7 @@ pub use container::{hides_own_kubectl, is_running, remove as remove_container};
 pub use engine::Engine;
 pub use environment::variables;
 pub use forwarder::{expose, reaches};
-pub use needs::Needs;
+pub use needs::{Needs, Purpose};
 pub use record::{
     HOLDER, INSIDE, Kind, SHARED_IMAGES, SOCKETS, STATE, STATE_INSIDE, SUPERVISOR, Sandbox, is_inside,
     take_turn, user_state,

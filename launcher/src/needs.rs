@@ -6,12 +6,54 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Needs {
-    /// The command and its subcommands, by their original names.
-    pub words: Vec<String>,
+    #[serde(rename = "words")]
+    pub purpose: Purpose,
     /// The files that the command reads or writes, as they were typed.
     pub paths: Vec<PathBuf>,
     /// The directory that the command fills with reports.
     pub report: Option<PathBuf>,
+}
+
+/// What a command does, as far as the client treats it differently.
+///
+/// It is sent as the name of such a command, because a cluster keeps the image of 0.4.0 until it is restarted.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<String>", into = "&'static [&'static str]")]
+pub enum Purpose {
+    /// It may read standard input, for a shell, a passphrase or a confirmation.
+    Dialogue,
+    Upgrade,
+    Mount,
+    ShowService,
+    BuildImage,
+    #[default]
+    Other,
+}
+
+impl From<Purpose> for &'static [&'static str] {
+    fn from(purpose: Purpose) -> Self {
+        match purpose {
+            Purpose::Dialogue => &["ssh"],
+            Purpose::Upgrade => &["upgrade"],
+            Purpose::Mount => &["mount"],
+            Purpose::ShowService => &["service"],
+            Purpose::BuildImage => &["image", "build"],
+            Purpose::Other => &[],
+        }
+    }
+}
+
+impl From<Vec<String>> for Purpose {
+    fn from(words: Vec<String>) -> Self {
+        match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            ["ssh" | "backup" | "undo" | "apply", ..] => Self::Dialogue,
+            ["upgrade"] => Self::Upgrade,
+            ["mount"] => Self::Mount,
+            ["service"] => Self::ShowService,
+            ["image", "build"] => Self::BuildImage,
+            _ => Self::Other,
+        }
+    }
 }
 
 impl Needs {
@@ -50,21 +92,25 @@ impl Needs {
         self.named().find(|path| !given.contains(&path.as_path()))
     }
 
-    pub(crate) fn is(&self, word: &str) -> bool {
-        self.words.first().is_some_and(|first| first == word)
-    }
-
     /// The engine reads all input that is attached, so only commands that may use it get it.
     /// Others would take a script's input, or stop in the background.
     pub(crate) fn takes_input(&self) -> bool {
-        let asking = ["ssh", "backup", "undo", "apply"];
-        asking.iter().any(|word| self.is(word)) || self.paths.iter().any(|path| path == Path::new("-"))
+        self.purpose == Purpose::Dialogue || self.paths.iter().any(|path| path == Path::new("-"))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Needs;
+    use super::{Needs, Purpose};
+
+    #[test]
+    fn a_purpose_survives_the_way_to_the_client() {
+        use Purpose::{BuildImage, Dialogue, Mount, Other, ShowService, Upgrade};
+        for purpose in [Dialogue, Upgrade, Mount, ShowService, BuildImage, Other] {
+            let sent = serde_json::to_string(&purpose).unwrap();
+            assert_eq!(serde_json::from_str::<Purpose>(&sent).unwrap(), purpose);
+        }
+    }
 
     #[test]
     fn a_path_must_be_a_whole_word_or_the_value_of_a_flag() {

@@ -3,7 +3,7 @@
 use crate::attendant::Attendant;
 use crate::context::Context;
 use crate::copies::{self, Copies};
-use crate::needs::Needs;
+use crate::needs::{Needs, Purpose};
 use crate::outputs::{CommandLine, Role};
 use crate::record::{self, Kind, Sandbox};
 use crate::wire::{self, Contents, Job, Request};
@@ -63,11 +63,13 @@ impl Session {
 
     /// Lets the container's `trireme` parse a command line. It needs the files `paths` for that.
     pub(crate) fn ask(&mut self, arguments: Vec<OsString>, paths: Vec<PathBuf>) -> anyhow::Result<Needs> {
-        let words = Vec::from_iter(arguments.iter().map(|word| word.to_string_lossy().into_owned()));
+        let mut given: Vec<String> = arguments
+            .iter()
+            .map(|word| word.to_string_lossy().into_owned())
+            .collect();
         let needs = Needs {
-            words,
             paths,
-            report: None,
+            ..Needs::default()
         };
         // Release 0.3.0 would run the command.
         if self.sandbox.record.borrows_helper {
@@ -83,12 +85,11 @@ impl Session {
             }
         }
         // The container gets these files, so it must not choose them.
-        let mut given = needs.words;
         let own = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"TRIREME_"));
         given.extend(own.map(|(_, value)| value.to_string_lossy().into_owned()));
         // `mount` names its directory in a part of a word, and gets no copies.
         if self.sandbox.record.shared.is_empty()
-            && !told.is("mount")
+            && told.purpose != Purpose::Mount
             && let Some(path) = told.unnamed(&given)
         {
             bail!(

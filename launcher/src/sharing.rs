@@ -1,7 +1,7 @@
 //! Shares directories with an engine on the same Linux machine. `trireme node mount` needs that, and so do
 //! the scripts that a chaos run executes. Mounts can't be added later, so each start decides.
 
-use crate::needs::Needs;
+use crate::needs::{Needs, Purpose};
 use crate::record::{self, STATE_INSIDE, Sandbox};
 use crate::{container, environment};
 use anyhow::{Context as _, ensure};
@@ -21,12 +21,12 @@ const NEEDED: [&str; 3] = [STATE_INSIDE, "/var/log", "/opt/cni"];
 pub fn admit(sandbox: &Sandbox, needs: &Needs, sudo_home: Option<&Path>) -> anyhow::Result<()> {
     let (name, shared) = (&sandbox.name, &sandbox.record.shared);
     ensure!(
-        !needs.is("upgrade"),
+        needs.purpose != Purpose::Upgrade,
         "cluster `{name}` runs the release of its image; load the new image, then run `trireme stop` and `trireme start`"
     );
     if shared.is_empty() {
         ensure!(
-            !needs.is("mount"),
+            needs.purpose != Purpose::Mount,
             "the engine of cluster `{name}` shares no files with this machine; `trireme node cp` copies a file"
         );
         return Ok(());

@@ -2,7 +2,7 @@
 
 use crate::context::{self, DEFAULT_PROFILE};
 use crate::engine::Engine;
-use crate::needs::Needs;
+use crate::needs::{Needs, Purpose};
 use crate::record::{Kind, Sandbox};
 use crate::session::Session;
 use crate::{container, forwarder, helper, relay};
@@ -57,10 +57,10 @@ pub fn run(mut arguments: Vec<OsString>) -> anyhow::Result<u8> {
     let mut session = Session::begin(&name, new, &Needs::default(), VERSION, None)?;
     let code = session.ask(arguments.clone(), parsed).and_then(|needs| {
         ensure!(
-            needs.words != ["image", "build"],
+            needs.purpose != Purpose::BuildImage,
             "build the image with your engine, and pass the output of its `save` to `image load -`"
         );
-        if needs.is("service") {
+        if needs.purpose == Purpose::ShowService {
             show_service(&mut session, arguments, &needs)
         } else {
             run_inside(&mut session, arguments, &needs, io::stdout().as_fd())

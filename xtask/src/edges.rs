@@ -71,7 +71,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     (
         "trireme-host",
-        &["disk", "duration", "support", "yaml", "yaml-edit"],
+        &["disk", "duration", "support", "syscalls", "yaml", "yaml-edit"],
     ),
     ("duration", &[]),
     ("url-syntax", &[]),

@@ -5,6 +5,7 @@ pub mod cluster;
 mod kubelet;
 mod value;
 
+use crate::aliases;
 use anyhow::Context as _;
 use clap::Command;
 use cluster::ClusterFile;
@@ -19,13 +20,10 @@ const CONFIG: &str = "config";
 /// # Errors
 /// Fails if the file can't be read, or has a key that isn't a flag of the command.
 pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
-    let command = arguments
-        .get(1)
-        .and_then(|name| name.to_str())
-        .and_then(|name| program.find_subcommand(name));
-    let Some(command) = command.filter(|command| has_flag(command, CONFIG)) else {
+    let command = named_command(program, &arguments);
+    if !has_flag(command, CONFIG) {
         return Ok(arguments);
-    };
+    }
     let Some(file) = named_in(&arguments) else {
         return Ok(arguments);
     };
@@ -43,6 +41,18 @@ pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result
     let more = more.with_context(|| format!("in {}", file.display()))?;
     arguments.extend(more.into_iter().map(OsString::from));
     Ok(arguments)
+}
+
+/// Returns the innermost subcommand of `program` that `arguments` name. The parser can't tell that yet, because
+/// required flags may be in the file.
+pub fn named_command<'a>(program: &'a Command, arguments: &[OsString]) -> &'a Command {
+    let (mut command, mut rest) = (program, arguments.get(1..).unwrap_or_default());
+    while let [name, after @ ..] = aliases::without_profile(rest)
+        && let Some(inner) = command.find_subcommand(name)
+    {
+        (command, rest) = (inner, after);
+    }
+    command
 }
 
 /// Returns the `--config` file in `arguments`.
@@ -124,7 +134,7 @@ fn value_of(arguments: &[OsString], flag: &str) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::expand;
-    use crate::flags::{Cli, Command, Server, ServerRole};
+    use crate::flags::{Cli, Command, Server};
     use clap::{CommandFactory as _, Parser as _};
     use std::ffi::OsString;
 
@@ -139,7 +149,7 @@ mod tests {
 
     fn server(text: impl AsRef<[u8]>, more: &[&str]) -> Server {
         match parse(text, more).expect("good").command {
-            Command::Server(ServerRole::Run(server)) => *server,
+            Command::Server(server) => *server,
             _ => panic!("another command"),
         }
     }

@@ -384,7 +384,7 @@ pub fn check_agent(options: &Agent) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use crate::flags::{Cli, Command, Server, ServerRole};
+    use crate::flags::{Cli, Command, Server};
     use apiserver_server::DefaultTolerations;
     use clap::Parser as _;
     use controllers::NodeConfig;
@@ -393,7 +393,7 @@ mod tests {
 
     fn server(line: &str) -> Server {
         match parse(line) {
-            Command::Server(ServerRole::Run(server)) => *server,
+            Command::Server(server) => *server,
             other => panic!("another command: {other:?}"),
         }
     }

@@ -24,8 +24,9 @@ pub use ranges::{LARGE_POD_CIDR, Ranges};
 pub use runtime::{AgentRuntime, runtime_handlers};
 pub use timers::StoreTimers;
 
-use crate::machine::{AgentDirectories, Directories};
-use clap::{ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
+use crate::machine::AgentDirectories;
+use crate::simulated_nodes::SimulatedNodes;
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt::Display;
 use std::net::Ipv4Addr;
@@ -36,7 +37,7 @@ use trireme_host::durations;
 /// The name of a server that was given none.
 pub(crate) const UNNAMED: &str = "member-1";
 
-/// The part of the command line that runs roles. Saved configurations are parsed with it.
+/// `trireme run` by itself. Saved configurations are parsed with it.
 #[derive(Debug, Parser)]
 #[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]
 pub struct Cli {
@@ -44,59 +45,24 @@ pub struct Cli {
     pub command: Command,
 }
 
+/// The subcommands of `trireme run`.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
     /// Run a control plane: store, API server, scheduler and controllers
-    Server(ServerRole),
-    /// Run a store member; it speaks etcd v3 and takes etcd's flags
-    #[command(disable_help_flag = true, disable_version_flag = true)]
-    Kvstore(Kvstore),
+    Server(Box<Server>),
+    /// Run a node agent
+    Agent(Agent),
     /// Run an API server
     Apiserver(Box<ApiServer>),
     /// Run a scheduler
     Scheduler(Scheduler),
     /// Run the controllers
     Controllers(Controllers),
-    /// Run a node agent
-    Agent(Agent),
     /// Run a load balancer in front of several API servers, for clients such as kubectl
     Balancer(Balancer),
-}
-
-/// `trireme server` runs a server; with a subcommand, it manages the servers of a cluster.
-#[derive(Debug, Clone)]
-pub enum ServerRole {
-    Run(Box<Server>),
-    Manage(ServerAction),
-}
-
-// Implemented by hand, because clap's derive would require the server's flags even when a
-// subcommand is given.
-impl FromArgMatches for ServerRole {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        match matches.subcommand() {
-            Some(_) => ServerAction::from_arg_matches(matches).map(Self::Manage),
-            None => Server::from_arg_matches(matches).map(|server| Self::Run(Box::new(server))),
-        }
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for ServerRole {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        ServerAction::augment_subcommands(Server::augment_args(command))
-            .args_conflicts_with_subcommands(true)
-            .subcommand_negates_reqs(true)
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_args(command)
-    }
+    /// Run many nodes without containers in one process, to test a control plane at scale
+    SimulatedNodes(SimulatedNodes),
 }
 
 /// The flags of a role as a file.
@@ -588,34 +554,6 @@ pub struct Balancer {
     /// File that caches the discovered servers for the next start
     #[arg(long, value_name = "FILE", requires = "kubeconfig")]
     pub keep: Option<PathBuf>,
-}
-
-/// Commands for the servers of this machine's cluster.
-#[derive(Debug, Clone, Subcommand)]
-pub enum ServerAction {
-    /// List servers and store members: leader, lag, failures
-    List {
-        #[command(flatten)]
-        directories: Directories,
-    },
-    /// Remove a server or store member from the cluster; `trireme remove` replaces this command
-    #[command(hide = true)]
-    Remove {
-        /// Name or address
-        name: String,
-        #[command(flatten)]
-        directories: Directories,
-    },
-    /// Set this machine's damaged store aside, and get the data from the other members
-    Rejoin {
-        #[command(flatten)]
-        directories: Directories,
-    },
-    /// Recover from a permanent loss of quorum, with only this machine's data
-    ResetQuorum {
-        #[command(flatten)]
-        directories: Directories,
-    },
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize)]

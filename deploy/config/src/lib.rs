@@ -1,6 +1,7 @@
 //! A machine's PKI and configuration: keys, kubeconfigs, role flags and configuration files.
 //! It also builds API and store clients from them.
 
+pub mod aliases;
 pub mod api;
 pub mod check;
 pub mod config_file;

@@ -1,7 +1,7 @@
 //! Reads the configuration files that `init` and `join` have saved on a machine.
 
 use crate::config_file;
-use crate::flags::{Agent, Cli, Command, Server, ServerRole};
+use crate::flags::{Agent, Cli, Command, Server};
 use crate::machine::{AGENT_DATA, AGENT_RUN, Directories, Part, SERVER_DATA, check_name, config};
 use crate::pki::Names;
 use anyhow::{Context as _, bail, ensure};
@@ -92,7 +92,7 @@ pub fn names(server: &Server) -> anyhow::Result<Names> {
 /// Fails if the file has an unknown key or an invalid value, or lacks a required key.
 pub fn server_of(text: &str) -> anyhow::Result<Server> {
     match role_of(Part::Server, text)? {
-        Command::Server(ServerRole::Run(server)) => Ok(*server),
+        Command::Server(server) => Ok(*server),
         _ => bail!("this isn't a server's configuration"),
     }
 }

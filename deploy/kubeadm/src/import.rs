@@ -23,7 +23,7 @@ use std::time::Duration;
 use support::Env;
 use trireme_backup::archive::Contents;
 use trireme_config::api;
-use trireme_config::flags::{Cli, Command, ServerRole};
+use trireme_config::flags::{Cli, Command};
 use trireme_config::machine::Directories;
 use trireme_config::pki::{self, ENCRYPTION_KEY};
 use trireme_host::steps::Steps;
@@ -362,7 +362,7 @@ fn settings(
             .trim_start_matches("error: ");
         anyhow::anyhow!("{}", Vec::from_iter(cause.split_whitespace()).join(" "))
     })?;
-    let Command::Server(ServerRole::Run(server)) = parsed.command else {
+    let Command::Server(server) = parsed.command else {
         bail!("internal error: the flags aren't those of a server");
     };
     Ok(Settings {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use support::Env;
 use tempfile::TempDir;
-use trireme_machines::cli::operations::Command;
+use trireme_machines::cli::operations::{Command, Kubeadm};
 use trireme_machines::cli::{AnyCommand, Cli};
 
 const API: &str = "kubernetes/manifests/kube-apiserver.yaml";
@@ -39,6 +39,7 @@ fn import(sample: &TempDir) -> Result<Translated, String> {
     let at = |name: &str| sample.path().join(name).display().to_string();
     let words = [
         "trireme",
+        "kubeadm",
         "import",
         &at("db"),
         "--from",
@@ -46,7 +47,8 @@ fn import(sample: &TempDir) -> Result<Translated, String> {
         "--name",
         "m1",
     ];
-    let AnyCommand::Operations(Command::Import(options)) = Cli::parse_from(words).command else {
+    let AnyCommand::Operations(Command::Kubeadm(Kubeadm::Import(options))) = Cli::parse_from(words).command
+    else {
         panic!("another command");
     };
     open(&sample.path().join("db"))

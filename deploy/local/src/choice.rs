@@ -1,36 +1,48 @@
-//! Chooses the cluster that a command acts on. `rule` decides, from the flags, the command's `usage` and
+//! Chooses the cluster that a command acts on. `rule` decides, from the flags, the command's [needs](Needs) and
 //! the `facts` of this machine.
 
 mod facts;
 mod rule;
 #[cfg(test)]
 mod tests;
-mod usage;
 
 pub use crate::context::names;
 
-use crate::sandbox::{self, Invocation};
-use rule::{Flags, Refusal, Usage};
-use std::ffi::OsString;
+use crate::needs::{Instead, Needs, Subject, Usage, Visit};
+use crate::sandbox;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use rule::{Flags, Refusal};
 use trireme_client::advice;
 use trireme_config::kubeconfig::Source;
 use trireme_host::output::printable;
 use trireme_machines::chosen::{self, Cluster};
 
 /// Chooses the cluster of this process. Returns the local cluster that the command works on, if any.
+/// `arguments` are those of the innermost subcommand.
 ///
 /// # Errors
 /// When the command needs files that this machine doesn't have for the cluster that the flags name.
-pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
-    if !invocation.takes("profile") {
-        return Ok(None);
-    }
-    let flags = flags(invocation);
+pub fn make(needs: &Needs, arguments: &ArgMatches) -> anyhow::Result<Option<String>> {
+    let (usage, flags) = match needs.cluster {
+        Subject::Nothing => return Ok(None),
+        Subject::ThisMachine(instead) => {
+            let refusal = given(arguments, "profile").map(|name| Refusal::Local(name, instead));
+            return refusal.map_or(Ok(None), |refusal| Err(refusal.into()));
+        }
+        Subject::Cluster(usage) | Subject::UnusedCluster(usage) => (usage, flags(arguments)),
+        Subject::OwnCluster => {
+            let flags = Flags {
+                is_profile_binding: true,
+                ..flags(arguments)
+            };
+            (Usage::Machine(Instead::Nothing), flags)
+        }
+    };
     let facts = facts::gather(&flags);
-    let choice = rule::choose(&flags, usage::classify(invocation), &facts)
-        .map_err(|refusal| refusal.of_command(&invocation.needs.words))?;
+    let choice = rule::choose(&flags, usage, &facts)?;
     chosen::set(choice.cluster.clone());
-    if !usage::needs_cluster(invocation) {
+    if let Subject::UnusedCluster(_) = needs.cluster {
         return Ok(None);
     }
     // The command that entered the sandbox has warned already.
@@ -53,39 +65,32 @@ pub fn make(invocation: &Invocation) -> anyhow::Result<Option<String>> {
     }
     Ok(match choice.cluster {
         Cluster::Local(name) => Some(name),
-        // The operator's process needs the network of the cluster.
-        Cluster::Any(Source { file: None, .. }) if invocation.is(&["chaos", "operator"]) => {
+        Cluster::Any(Source { file: None, .. }) if needs.visit == Visit::OperatorTest => {
             facts.context.and_then(|context| context.own_cluster())
         }
         Cluster::Any(_) => None,
     })
 }
 
-/// Handles `-p NAME` before a command that would ignore `TRIREME_PROFILE` on a server. Returns the flag to append
-/// to the command, or refuses one that can only act on this machine.
-pub(crate) fn check_leading_profile(name: &str, command: &[OsString]) -> anyhow::Result<Option<String>> {
-    let words = Vec::from_iter(command.iter().map(|word| word.to_string_lossy().into_owned()));
-    match usage::listed(&words) {
-        Some(Usage::Machine) => Err(Refusal::Local(name.to_owned()).of_command(&words).into()),
-        Some(Usage::KeyChanges) => Ok(Some(format!("--profile={name}"))),
-        _ => Ok(None),
-    }
-}
-
-/// Whether the command that has this path refuses every local cluster.
-pub fn acts_on_this_machine(path: &str) -> bool {
-    let words = Vec::from_iter(path.split(' ').map(str::to_owned));
-    matches!(usage::listed(&words), Some(Usage::Machine))
-}
-
-fn flags(invocation: &Invocation) -> Flags {
+/// Reads the flags of a [`Target`](trireme_machines::cli::Target) from the parser's result, because only that
+/// tells a default from what the user has given.
+fn flags(arguments: &ArgMatches) -> Flags {
     if std::env::var_os(crate::keys::ON_SERVER).is_some() {
         return Flags::default();
     }
     Flags {
-        source: invocation.source.clone(),
-        pki: invocation.pki.clone(),
-        profile: invocation.profile.clone(),
-        is_profile_binding: invocation.has("profile") || usage::is_tied_to_machine(invocation),
+        source: Source {
+            file: given(arguments, "kubeconfig"),
+            context: given(arguments, "context"),
+        },
+        pki: given(arguments, "pki"),
+        profile: given(arguments, "profile"),
+        is_profile_binding: arguments.value_source("profile") == Some(ValueSource::CommandLine),
     }
+}
+
+/// Returns the value of a flag, unless it is the default or the command has no such flag.
+fn given<T: Clone + Send + Sync + 'static>(arguments: &ArgMatches, id: &str) -> Option<T> {
+    let value = arguments.try_get_one::<T>(id).ok()??;
+    (arguments.value_source(id) != Some(ValueSource::DefaultValue)).then(|| value.clone())
 }

@@ -4,6 +4,7 @@ pub mod chaos;
 pub mod fault;
 pub mod minikube;
 
+use crate::minikube::{Anything, CopyFile, Defaults, Ip, Kubectl, Mount, Ssh};
 use crate::profile::{self, regions};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};
@@ -93,6 +94,17 @@ pub enum Command {
     /// Manage the local clusters on this machine
     #[command(subcommand)]
     Profile(Profile),
+    /// Run kubectl on a local cluster, whatever the current context is
+    Kubectl(Kubectl),
+    /// Not needed: images are built with `trireme image build`
+    #[command(hide = true, alias = "podman-env")]
+    DockerEnv(Anything),
+    /// Not needed: this machine reaches the nodes directly
+    #[command(hide = true)]
+    Tunnel,
+    /// Ambiguous: says which commands end a cluster
+    #[command(hide = true)]
+    Down(Anything),
 }
 
 /// Which local cluster.
@@ -371,6 +383,24 @@ pub enum Node {
         #[arg(long)]
         delete_volumes: bool,
     },
+    /// Open a shell on a machine of a local cluster, or run a command there.
+    ///
+    /// On a node, `ctr` shows the containers. In a rootless cluster without a container, the shell has no job
+    /// control.
+    Ssh(Ssh),
+    /// Copy a file to a node of a local cluster, from a node, or between nodes.
+    ///
+    /// A new file gets the mode of the source, and an existing one keeps its own. Outside of a node's own
+    /// directories, the copy also appears on this machine, and outlives the cluster.
+    Cp(CopyFile),
+    /// Mount a directory of this machine on all nodes of a local cluster, until Ctrl-C.
+    ///
+    /// Running containers keep what they have mounted, and files keep their owners. Meanwhile, this machine
+    /// has an empty directory at the target. A node's own directories, such as `/var/lib/kubelet`, are
+    /// refused as targets.
+    Mount(Mount),
+    /// Print the address of a local cluster's node
+    Ip(Ip),
 }
 
 #[derive(Debug, Args)]
@@ -416,6 +446,15 @@ pub enum Profile {
     /// Without root, this shows only those of root's clusters that are in your kubeconfig. Their number of
     /// nodes is `?`, or `null` in JSON, while their API doesn't respond.
     List(Format),
+    /// Suspend a local cluster's control plane and agents; its pods keep running
+    Pause(Selected),
+    /// Resume a local cluster after `trireme profile pause`
+    Unpause(Selected),
+    /// Rewrite a local cluster's kubeconfig entry and make it the current context
+    UpdateContext(Selected),
+    /// Manage the defaults for the flags of `trireme up`; they apply to new clusters
+    #[command(subcommand)]
+    Defaults(Defaults),
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,12 +2,12 @@
 
 use crate::cli::minikube::Build;
 use crate::cli::{Command, Image, Node, Profile, Service, Snapshot, Up};
-use crate::cluster;
 use crate::cluster::fault::command;
+use crate::cluster::{self, pause};
 use crate::load::{self, load_archive};
 use crate::twin;
 use crate::{chaos, driver, health, listings, logs, minikube, service, simulated, zstd};
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use chaos_runner::forwarder;
 use std::path::Path;
 use std::process::ExitCode;
@@ -54,6 +54,10 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(Node::Start(node)) => {
             single_threaded()?.block_on(cluster::start_node(&node.selected.profile, &node.name))
         }
+        Command::Node(Node::Ssh(options)) => minikube::ssh::enter(&options),
+        Command::Node(Node::Cp(options)) => minikube::copy::copy(&options),
+        Command::Node(Node::Mount(options)) => single_threaded()?.block_on(minikube::mount::mount(&options)),
+        Command::Node(Node::Ip(options)) => minikube::print_address(&options),
         Command::Snapshot(command) => single_threaded()?.block_on(snapshots(&command)),
         Command::SimulatedCluster { directory } => simulated::serve(&directory),
         Command::Fault(command) => single_threaded()?.block_on(command::run(command)),
@@ -67,6 +71,23 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Profile(Profile::List(format)) => {
             single_threaded()?.block_on(listings::profiles(format.output))
         }
+        Command::Profile(Profile::Pause(selected)) => pause::pause(&selected.profile),
+        Command::Profile(Profile::Unpause(selected)) => {
+            single_threaded()?.block_on(pause::unpause(&selected.profile))
+        }
+        Command::Profile(Profile::UpdateContext(selected)) => minikube::update_context(&selected.profile),
+        Command::Profile(Profile::Defaults(command)) => minikube::defaults::run(&command),
+        Command::Kubectl(options) => minikube::kubectl::run(&options),
+        Command::DockerEnv(_) => minikube::docker_env(),
+        Command::Tunnel => {
+            println!(
+                "no tunnel is needed: `trireme service NAME --url` prints where this machine reaches a Service"
+            );
+            Ok(())
+        }
+        Command::Down(_) => bail!(
+            "there is no command `down`: `trireme stop` keeps a cluster's state, `trireme delete` removes it"
+        ),
     };
     done.map(|()| ExitCode::SUCCESS)
 }

@@ -67,7 +67,7 @@ pub fn refuse_server_file(pki: &Pki) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether this is the `admin.conf` of another cluster's server. Commands such as `server remove` use its
+/// Whether this is the `admin.conf` of another cluster's server. Commands such as `remove` use its
 /// current context.
 fn is_of_a_server(path: &Path, ca_pem: &str) -> bool {
     let file = path.canonicalize().unwrap_or_default();

@@ -19,6 +19,7 @@ mod load;
 mod logs;
 mod machine;
 pub mod minikube;
+pub mod needs;
 mod network;
 mod preflight;
 pub mod profile;

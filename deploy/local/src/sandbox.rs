@@ -16,7 +16,6 @@
 //!   removes it if it has no files.
 
 mod holder;
-mod invocation;
 mod mounts;
 mod namespaces;
 mod route;
@@ -25,9 +24,9 @@ mod subordinate_ids;
 mod supervisor;
 mod wire;
 
-pub use invocation::Invocation;
 pub(crate) use trireme_launcher::{Sandbox, is_inside};
 
+use crate::needs::{Needs, Visit};
 use crate::profile::Profile;
 use anyhow::{Context as _, ensure};
 use chaos_runner::interrupts::Interrupts;
@@ -47,7 +46,7 @@ use std::time::Duration;
 use trireme_host::output::{explain, print_json};
 use trireme_host::runtime::single_threaded;
 use trireme_host::{sudo, version};
-use trireme_launcher::{API, INSIDE, Kind, Needs, SUPERVISOR, Streams};
+use trireme_launcher::{API, INSIDE, Kind, SUPERVISOR, Streams};
 use trireme_machines::doctor;
 
 /// The processes of a sandbox.
@@ -82,10 +81,10 @@ pub fn run(command: &Command) -> anyhow::Result<()> {
 
 /// Runs the command in its cluster's sandbox, and returns its exit code.
 /// Returns `None` if it is to run here.
-pub fn divert(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
-    match run_inside(invocation, cluster) {
+pub fn divert(needs: &Needs, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
+    match run_inside(needs, cluster) {
         // The usual exit code of an error would be a verdict.
-        Err(error) if invocation.is(&["chaos"]) => {
+        Err(error) if matches!(needs.visit, Visit::ChaosRun | Visit::OperatorTest) => {
             eprintln!("trireme: {}", explain(&error));
             Ok(Some(ExitCode::from(crate::cli::chaos::NO_VERDICT)))
         }
@@ -93,18 +92,18 @@ pub fn divert(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<
     }
 }
 
-fn run_inside(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
+fn run_inside(needs: &Needs, cluster: Option<&str>) -> anyhow::Result<Option<ExitCode>> {
     if is_inside() {
-        if std::env::var_os(Needs::QUERY).is_some() {
-            return print_json(&invocation.needs).map(|()| Some(ExitCode::SUCCESS));
+        if std::env::var_os(trireme_launcher::Needs::QUERY).is_some() {
+            return print_json(&needs.client).map(|()| Some(ExitCode::SUCCESS));
         }
         ensure!(
-            !(invocation.has_disks && doctor::is_rootless()),
+            !(matches!(needs.visit, Visit::Start { has_disks: true, .. }) && doctor::is_rootless()),
             "--store-disk and --volume-disk need root, because they set up loop devices; use sudo, or omit them"
         );
         return Ok(None);
     }
-    let (name, new) = match route::choose(invocation, cluster)? {
+    let (name, new) = match route::choose(needs.visit, cluster)? {
         Route::Here => return Ok(None),
         Route::Absent(name) => {
             println!("there is no cluster `{name}`");
@@ -114,7 +113,7 @@ fn run_inside(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<
     };
     let (input, output) = (io::stdin(), io::stdout());
     let arguments = std::env::args_os().skip(1).collect();
-    let visit = visit(&name, new, invocation, arguments, [input.as_fd(), output.as_fd()]);
+    let visit = visit(&name, new, needs, arguments, [input.as_fd(), output.as_fd()]);
     Ok(Some(ExitCode::from(single_threaded()?.block_on(visit)?)))
 }
 
@@ -122,24 +121,24 @@ fn run_inside(invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<
 async fn visit(
     name: &str,
     new: Option<Kind>,
-    invocation: &Invocation,
+    needs: &Needs,
     arguments: Vec<OsString>,
     streams: Streams<'_>,
 ) -> anyhow::Result<u8> {
-    let needs = &invocation.needs;
+    let (kind, needs) = (needs.visit, &needs.client);
     if Sandbox::find(name)?.map_or(new != Some(Kind::Namespaces), |found| is_launched(&found)) {
         let mut session = trireme_launcher::Session::begin(name, new, needs, version::get(), sudo::home())?;
         let mut interrupts = Interrupts::catch()?;
         let next_signal = async || interrupts.next().await.as_raw_value();
         let code = session.run(arguments, needs, streams, next_signal).await;
-        return session.end(invocation.deletes()).and(code);
+        return session.end(kind.deletes()).and(code);
     }
     let session = Session::begin(name, new, needs).await?;
-    if invocation.starts() {
+    if kind.starts() {
         session.warn();
     }
     let code = session.run(arguments, streams).await;
-    session.end(invocation.deletes()).await.and(code)
+    session.end(kind.deletes()).await.and(code)
 }
 
 /// Whether the launcher reaches the sandbox, and no supervisor.
@@ -209,13 +208,13 @@ pub(crate) async fn profiles<T: DeserializeOwned>() -> anyhow::Result<Vec<T>> {
 }
 
 async fn call(name: &str, words: &[&str], streams: Streams<'_>) -> anyhow::Result<()> {
-    let mut invocation = Invocation::default();
-    invocation
-        .needs
+    let mut needs = Needs::default();
+    needs
+        .client
         .paths
         .extend(words.contains(&"-").then(|| PathBuf::from("-")));
     let arguments = words.iter().map(Into::into).collect();
-    let code = visit(name, None, &invocation, arguments, streams).await?;
+    let code = visit(name, None, &needs, arguments, streams).await?;
     ensure!(code == 0, "failed to run `trireme {}`", words.join(" "));
     Ok(())
 }

@@ -27,8 +27,8 @@ use trireme_host::runtime::multi_threaded;
 /// Returns an administrator's client of the local cluster with this name.
 pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
 
-/// Runs the subcommand. `output` is the format of `token list`.
-pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::Result<()> {
+/// Runs the subcommand.
+pub fn run(mut command: Command, local: LocalClient) -> anyhow::Result<()> {
     match &mut command {
         Command::Init(options) => server_data::resolve_flag(&mut options.machine)?,
         Command::Join(options) => server_data::resolve_flag(&mut options.machine)?,
@@ -46,7 +46,9 @@ pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::
                 Ok(())
             }
             Command::Token(TokenCommand::Generate { for_server, from }) => generate_token(for_server, from),
-            Command::Token(TokenCommand::List(target)) => list_tokens(&target, output, local).await,
+            Command::Token(TokenCommand::List { target, output }) => {
+                list_tokens(&target, output, local).await
+            }
             Command::Token(TokenCommand::Delete { id, target }) => {
                 tokens::delete(&administrator(&target, local)?, &id).await?;
                 cluster_record::refresh(&target.pki).await;

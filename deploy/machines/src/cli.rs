@@ -30,7 +30,7 @@ pub const LOCAL_CLUSTER: &str = "TRIREME_LOCAL_CLUSTER";
 /// An environment variable that the commands of `trireme node ssh` have.
 pub const LOCAL_SHELL: &str = "TRIREME_LOCAL_SHELL";
 
-/// The part of the command line that works on machines.
+/// The part of the command line that works on machines, for parsing the command lines of other processes.
 #[derive(Debug, Parser)]
 #[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]
 pub struct Cli {
@@ -262,7 +262,13 @@ pub enum TokenCommand {
         from: Option<Token>,
     },
     /// List tokens
-    List(Target),
+    List {
+        #[command(flatten)]
+        target: Target,
+        /// Format of the output
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
     /// Revoke a token
     Delete {
         /// The token, or its ID (the part before the first dot)
@@ -290,9 +296,10 @@ pub struct CreateToken {
 /// Where a [`Target`] looks for the keys of this machine.
 pub const DEFAULT_PKI: &str = "/etc/trireme";
 
-/// The flags that select a cluster.
-#[derive(Debug, Clone, Args)]
-pub struct Target {
+/// The flags that name a cluster. Commands don't read them, because the binary has [chosen](crate::chosen) the
+/// cluster before they run.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Naming {
     /// Name of a local cluster
     #[arg(short, long, env = "TRIREME_PROFILE")]
     pub profile: Option<String>,
@@ -302,6 +309,18 @@ pub struct Target {
     /// Context of the cluster, in --kubeconfig or else in kubectl's kubeconfig
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
+}
+
+/// Hides `-p` in the help of a command that takes it only to say what to do instead.
+fn hidden(flag: clap::Arg) -> clap::Arg {
+    flag.hide(true)
+}
+
+/// The flags that select a cluster.
+#[derive(Debug, Clone, Args)]
+pub struct Target {
+    #[command(flatten)]
+    pub naming: Naming,
     /// Directory with this machine's keys
     #[arg(long, value_name = "DIRECTORY", default_value = DEFAULT_PKI)]
     pub pki: PathBuf,

@@ -7,16 +7,12 @@ mod readiness;
 pub use nodeagent_server::{DNS_PROGRAM, SmallPages, run_dns_process};
 
 use crate::backup::schedule;
-use crate::cli::Output;
 use crate::convergence;
 use crate::desired::local::Local;
 use crate::overview::AFTER_REMOVAL;
-use crate::rejoin::rejoin;
-use crate::reset_quorum::reset_quorum;
 use crate::restart::{Restart, restart};
 use crate::{
-    address, duplicate_name, integrity, maintenance, rotation, server_data, servers, setup, topology,
-    unfinished,
+    address, duplicate_name, integrity, maintenance, rotation, server_data, setup, topology, unfinished,
 };
 use anyhow::Context as _;
 use kvstore_server::{Member, MemberError};
@@ -26,23 +22,21 @@ use std::process::ExitCode;
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
-use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole};
+use trireme_config::flags::{Agent, Command, Server};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::{configuration, machine, members, pki, saved};
 use trireme_host::output::explain;
 use trireme_host::runtime;
 use trireme_roles::components;
-use trireme_roles::member::{self, REMOVED};
+use trireme_roles::member::REMOVED;
 use trireme_roles::supervisor::Supervisor;
-use trireme_roles::{balancer, clock, server_label, threads, traces};
+use trireme_roles::{balancer, clock, server_label, simulated_nodes, threads, traces};
 use trireme_telemetry::traces::TraceExport;
 
 /// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let local = match &command {
-        Command::Server(ServerRole::Run(server)) => {
-            Local::for_process(&server.keys.pki, machine::Part::Server, &server.file)
-        }
+        Command::Server(server) => Local::for_process(&server.keys.pki, machine::Part::Server, &server.file),
         Command::Agent(agent) => convergence::node::local(agent),
         _ => None,
     };
@@ -50,7 +44,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         eprintln!("warning: failed to use the saved HTTP proxy: {}", explain(&error));
     }
     let of_server = match &command {
-        Command::Server(ServerRole::Run(server)) => Some(server.file.clone()),
+        Command::Server(server) => Some(server.file.clone()),
         _ => None,
     };
     // A process keeps its sandbox when it re-executes itself.
@@ -67,17 +61,13 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         return restart();
     }
     let ended = match command {
-        Command::Server(ServerRole::Manage(action)) => {
-            runtime::multi_threaded()?.block_on(manage_servers(&action))
-        }
-        Command::Server(ServerRole::Run(options)) => {
+        Command::Server(options) => {
             let traces = traces::export(
                 "trireme-server",
                 options.protection.tracing_config_file.as_deref(),
             );
             until_stopped(traces, |cancel| huge_pages::while_large(server(*options, cancel)))
         }
-        Command::Kvstore(options) => return Ok(member::run("trireme kvstore", &options.arguments)),
         Command::Apiserver(options) => {
             let traces = traces::export("apiserver", options.protection.tracing_config_file.as_deref());
             until_stopped(traces, |cancel| {
@@ -97,6 +87,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
             })
         }
         Command::Balancer(options) => until_stopped(Ok(None), |cancel| balancer::run(options, cancel)),
+        Command::SimulatedNodes(options) => simulated_nodes::run(&options),
     };
     let ended = match &local {
         Some(local) => end_trial(local, ended),
@@ -127,18 +118,6 @@ fn end_trial(local: &Local, ended: anyhow::Result<()>) -> anyhow::Result<()> {
         }
     }
     ended
-}
-
-/// Runs a subcommand of `trireme server`.
-async fn manage_servers(action: &ServerAction) -> anyhow::Result<()> {
-    match action {
-        ServerAction::List { directories } => servers::list(directories, Output::Text).await,
-        ServerAction::Remove { name, directories } => {
-            servers::remove(name, &directories.server()?, &directories.admin()).await
-        }
-        ServerAction::Rejoin { directories } => rejoin(directories).await,
-        ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
-    }
 }
 
 /// Runs an API server with the arguments of kube-apiserver, until it exits.

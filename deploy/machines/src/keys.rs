@@ -24,10 +24,10 @@ pub const DIRECTORY: &str = "/etc/trireme";
 /// Runs the subcommand. `local` is the directory with the keys of a local cluster, which replaces `--pki`.
 pub fn run(keys: &Keys, local: Option<&Path>) -> anyhow::Result<()> {
     match (&keys.command, &keys.make) {
-        (Some(KeyCommand::List { pki, output }), _) => {
+        (Some(KeyCommand::List { pki, output, .. }), _) => {
             list(local.or(pki.as_deref()).unwrap_or(DIRECTORY.as_ref()), *output)
         }
-        (Some(KeyCommand::Renew { pki }), _) => renew(local.unwrap_or(pki)),
+        (Some(KeyCommand::Renew { pki, .. }), _) => renew(local.unwrap_or(pki)),
         (Some(KeyCommand::Rotate(options)), _) => crate::rotation::command::rotate(options),
         (Some(KeyCommand::Revocation(command)), _) => {
             let directory = local.unwrap_or(command.pki());

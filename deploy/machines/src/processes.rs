@@ -4,16 +4,16 @@
 //! In a local cluster, machines are namespaces, so other machines' processes are visible too.
 //! Only processes in our own network and mount namespaces count.
 
-use crate::cli::operations::Command as Operation;
+use crate::cli::operations::{Backup, Command as Operation, Kubeadm, Server};
 use crate::cli::{AnyCommand, Cli, Command as Bootstrap};
 use crate::systemd::{self, LAST_LINES};
-use clap::{Args as _, CommandFactory as _, Parser as _};
+use clap::{CommandFactory as _, Parser as _};
 use std::ffi::OsString;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use trireme_config::config_file;
-use trireme_config::machine::{Directories, Part, config};
+use trireme_config::machine::{Part, config};
+use trireme_config::{aliases, config_file};
 use trireme_host::files::is_same_file;
 use trireme_host::process::{self, Identity};
 
@@ -21,7 +21,13 @@ use trireme_host::process::{self, Identity};
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 const LAST_BYTES: u64 = 16 << 10;
 /// The commands that may run a machine's server and agent as child processes.
-const SUPERVISING: [&str; 4] = ["import", "init", "join", "restore"];
+const SUPERVISING: [&[&str]; 5] = [
+    &["init"],
+    &["join"],
+    &["backup", "restore"],
+    &["kubeadm", "import"],
+    &["server", "rejoin"],
+];
 
 /// A process of this program.
 #[derive(Debug, Clone)]
@@ -96,24 +102,26 @@ impl Running {
         })
     }
 
+    /// Returns the process's command line, with an alias replaced by the command's name.
+    fn command_line(&self) -> Vec<OsString> {
+        aliases::resolve(self.words.iter().map(OsString::from).collect())
+    }
+
     /// Returns the process's `--config` file if it runs `part`.
-    fn config_of(&self, part: Part) -> Option<&Path> {
-        match &self.words[..] {
-            [_, role, flag, file] if role == part.role() && flag == "--config" => Some(Path::new(file)),
+    fn config_of(&self, part: Part) -> Option<PathBuf> {
+        match &self.command_line()[..] {
+            [_, run, role, flag, file] if run == "run" && role == part.role() && flag == "--config" => {
+                Some(file.into())
+            }
             _ => None,
         }
     }
 
-    fn is_rejoining(&self) -> bool {
-        matches!(&self.words[..], [_, role, action, ..] if role == "server" && action == "rejoin")
-    }
-
+    /// Only the command's name is compared, because the process may run a release with other flags.
     fn is_supervising(&self) -> bool {
-        self.is_rejoining()
-            || self
-                .words
-                .get(1)
-                .is_some_and(|word| SUPERVISING.contains(&word.as_str()))
+        let words = self.command_line();
+        let is_named = |name: &&[&str]| words.iter().skip(1).take(name.len()).eq(*name);
+        SUPERVISING.iter().any(is_named)
     }
 
     /// Returns the process's PKI directory if it is a command that may supervise a machine.
@@ -121,24 +129,20 @@ impl Running {
         if !self.is_supervising() || !self.program()?.file_name()?.to_str()?.starts_with("trireme") {
             return None;
         }
-        if self.is_rejoining() {
-            let flags = Directories::augment_args(clap::Command::new("rejoin"));
-            return flags
-                .try_get_matches_from(&self.words[2..])
-                .ok()?
-                .remove_one("pki");
-        }
-        let words: Vec<OsString> = self.words.iter().map(OsString::from).collect();
+        let words = self.command_line();
         // Fall back to the plain arguments, because the command's `--config` file may be gone.
         let words = config_file::expand(&Cli::command(), words.clone()).unwrap_or(words);
-        let machine = match Cli::try_parse_from(words).ok()?.command {
-            AnyCommand::Bootstrap(Bootstrap::Init(init)) => init.machine,
-            AnyCommand::Bootstrap(Bootstrap::Join(join)) => join.machine,
-            AnyCommand::Operations(Operation::Restore(restore)) => restore.machine,
-            AnyCommand::Operations(Operation::Import(import)) => return Some(import.directories.pki),
+        let directories = match Cli::try_parse_from(words).ok()?.command {
+            AnyCommand::Bootstrap(Bootstrap::Init(init)) => init.machine.directories,
+            AnyCommand::Bootstrap(Bootstrap::Join(join)) => join.machine.directories,
+            AnyCommand::Operations(Operation::Backup(Backup::Restore(restore))) => {
+                restore.machine.directories
+            }
+            AnyCommand::Operations(Operation::Kubeadm(Kubeadm::Import(import))) => import.directories,
+            AnyCommand::Operations(Operation::Server(Server::Rejoin { directories })) => directories,
             _ => return None,
         };
-        Some(machine.directories.pki)
+        Some(directories.pki)
     }
 }
 
@@ -158,7 +162,7 @@ fn here(is_wanted: &dyn Fn(&Running) -> bool) -> impl Iterator<Item = Running> {
 /// Finds the process that runs `part` with this PKI directory.
 pub fn for_part(pki: &Path, part: Part) -> Option<Running> {
     let file = config(pki, part);
-    let runs_part = |process: &Running| process.config_of(part) == Some(&file);
+    let runs_part = |process: &Running| process.config_of(part).as_ref() == Some(&file);
     // Also ask systemd, because settings such as `PrivateTmp` give a unit its own mount namespace.
     let of_unit = || Running::from_pid(systemd::main_pid(pki, part)?).filter(runs_part);
     here(&runs_part).next().or_else(of_unit)

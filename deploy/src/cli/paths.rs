@@ -1,11 +1,24 @@
-//! Refuses a URL where a path is expected. `s3://bucket` would otherwise become a local directory
-//! named `s3:`.
+//! The arguments whose values are paths, whichever command has them.
 
 use anyhow::bail;
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use std::path::PathBuf;
 
-/// Checks all arguments whose values are paths.
+/// Returns the paths that belong to the user's machine, if the command runs in a sandbox: those that were given,
+/// and defaults in the current directory.
+pub fn named_by_user(command: &Command, matches: &ArgMatches) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for id in command.get_arguments().map(|argument| argument.get_id().as_str()) {
+        if let Ok(Some(paths)) = matches.try_get_many::<PathBuf>(id) {
+            let is_given = matches.value_source(id) != Some(ValueSource::DefaultValue);
+            found.extend(paths.filter(|path| is_given || path.is_relative()).cloned());
+        }
+    }
+    found
+}
+
+/// Refuses a URL where a path is expected. `s3://bucket` would otherwise become a local directory named `s3:`.
 pub fn refuse_urls(command: &Command, matches: &ArgMatches) -> anyhow::Result<()> {
     for argument in command.get_arguments() {
         let id = argument.get_id().as_str();
@@ -32,10 +45,7 @@ pub fn refuse_urls(command: &Command, matches: &ArgMatches) -> anyhow::Result<()
             );
         }
     }
-    let inner = matches
-        .subcommand()
-        .and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches)));
-    inner.map_or(Ok(()), |(command, matches)| refuse_urls(command, matches))
+    Ok(())
 }
 
 /// Returns the scheme of a URL (RFC 3986, section 3.1).

@@ -7,7 +7,6 @@ mod configuration;
 mod flags;
 mod markdown;
 
-use super::Cli;
 use std::path::Path;
 
 const REGENERATE: &str = "TRIREME_REFERENCE=write cargo test -p trireme --bin trireme cli::reference";
@@ -15,7 +14,7 @@ const REGENERATE: &str = "TRIREME_REFERENCE=write cargo test -p trireme --bin tr
 #[test]
 fn the_reference_pages_are_up_to_date() {
     let docs = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo")).join("../docs");
-    let mut program = Cli::with_help();
+    let mut program = super::tree();
     program.build();
     for (name, blocks) in [
         ("commands.md", commands::page(&program)),

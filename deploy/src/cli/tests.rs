@@ -1,11 +1,13 @@
 use super::headings::{HEADINGS, matching};
 use super::help::GROUPS;
-use super::{Cli, Command, Listing, examples, flags, tips, tree};
+use super::{Cli, Command, Invocation, examples, tips, tree};
+use clap::Parser as _;
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use trireme_machines::cli::Output;
+use trireme_config::aliases::{self, ALIASES};
+use trireme_local::choice;
+use trireme_local::needs::{Purpose, Subject, Visit};
 
 /// Commands that show text in a form of its own: a log, a script, or the steps of a check.
 const WITHOUT_JSON: [&str; 3] = ["logs", "completion", "backup verify"];
@@ -20,7 +22,7 @@ const WITHOUT_CLUSTER: [&str; 6] = [
 ];
 
 /// Returns the visible commands below `command`, each with the words that lead to it.
-pub(super) fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Command)> {
+pub fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Command)> {
     let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
     let with_children = |command: &'a clap::Command| {
         let path = format!("{path} {}", command.get_name()).trim().to_owned();
@@ -31,15 +33,14 @@ pub(super) fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'
 
 #[test]
 fn the_command_line_is_sound() {
-    Cli::command().debug_assert();
-    Cli::with_help().debug_assert();
+    tree().debug_assert();
 }
 
 #[test]
 fn everything_behind_kvstore_is_left_to_the_store() {
     let arguments = ["--name=m1", "-version", "--help", "-V", "word", "--pki"];
     let parsed = Cli::try_parse_from(["trireme", "kvstore"].into_iter().chain(arguments));
-    let Command::Role(flags::Command::Kvstore(options)) = parsed.expect("anything goes").command else {
+    let Command::Kvstore(options) = parsed.expect("anything goes").command else {
         panic!("another command");
     };
     assert_eq!(options.arguments, arguments);
@@ -47,14 +48,14 @@ fn everything_behind_kvstore_is_left_to_the_store() {
 
 #[test]
 fn the_help_has_each_command_in_one_group() {
-    let program = Cli::with_help();
+    let program = tree();
     let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
     let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
     let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
     visible.sort_unstable();
     listed.sort_unstable();
     assert_eq!(listed, visible);
-    let page = Cli::with_help().render_help().to_string();
+    let page = tree().render_help().to_string();
     assert!(page.contains("Local clusters:\n  up "), "{page}");
     assert!(
         page.contains("--version") && page.contains("TRIREME_LOG"),
@@ -64,7 +65,7 @@ fn the_help_has_each_command_in_one_group() {
 
 #[test]
 fn long_lists_of_flags_have_headings() {
-    let program = Cli::with_help();
+    let program = tree();
     for (path, command) in all(&program, "") {
         let flags = command
             .get_arguments()
@@ -76,7 +77,7 @@ fn long_lists_of_flags_have_headings() {
 
 #[test]
 fn headings_name_only_flags_that_exist() {
-    let program = Cli::with_help();
+    let program = tree();
     let commands = BTreeMap::from_iter(all(&program, ""));
     for heading in HEADINGS {
         for pattern in heading.flags {
@@ -91,7 +92,7 @@ fn headings_name_only_flags_that_exist() {
 
 #[test]
 fn a_help_page_has_options_then_headings_then_notes_then_examples() {
-    let help = Cli::with_help().try_get_matches_from(["trireme", "history", "--help"]);
+    let help = tree().try_get_matches_from(["trireme", "history", "--help"]);
     let page = help.expect_err("the help").to_string();
     let parts = [
         "Options:",
@@ -110,7 +111,7 @@ fn a_help_page_has_options_then_headings_then_notes_then_examples() {
 
 #[test]
 fn every_command_that_runs_has_examples_of_itself() {
-    let program = Cli::with_help();
+    let program = tree();
     let mut examples = examples::all();
     for (path, command) in all(&program, "") {
         if command.has_subcommands() && command.get_arguments().next().is_none() {
@@ -127,7 +128,7 @@ fn every_command_that_runs_has_examples_of_itself() {
 
 #[test]
 fn commands_that_show_something_take_the_same_flags() {
-    let program = Cli::with_help();
+    let program = tree();
     let mut showing = 0;
     for (path, command) in all(&program, "") {
         let flag = |long| command.get_arguments().find(|flag| flag.get_long() == Some(long));
@@ -177,7 +178,7 @@ fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
         "server rejoin",
         "server reset-quorum",
     ];
-    let program = Cli::with_help();
+    let program = tree();
     for (path, command) in all(&program, "") {
         let has = |long| command.get_arguments().any(|flag| flag.get_long() == Some(long));
         let flags = ["profile", "kubeconfig", "context", "pki"].map(has);
@@ -188,19 +189,8 @@ fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
 }
 
 #[test]
-fn servers_and_tokens_are_listed_as_json() {
-    for line in [
-        "trireme server list -p blue -o json",
-        "trireme token list -o json",
-    ] {
-        let listing = Listing::from_matches(&Cli::command().get_matches_from(line.split(' ')));
-        assert_eq!(listing.output, Output::Json);
-    }
-}
-
-#[test]
 fn a_url_is_not_taken_for_a_path() {
-    let read = |line: &str| Cli::read(["trireme"].into_iter().chain(line.split(' ')).map(Into::into));
+    let read = |line: &str| super::read(["trireme"].into_iter().chain(line.split(' ')).map(Into::into));
     for line in [
         "backup schedule --every 6h --key-file k --folder @",
         "backup save @",
@@ -219,21 +209,6 @@ fn a_url_is_not_taken_for_a_path() {
     read("init --container-runtime-endpoint unix:///run/c.sock --store https://s:2379").expect("URLs");
 }
 
-#[test]
-fn doctor_with_a_profile_names_the_commands_for_local_clusters() {
-    let has_tip = |line: &str| {
-        let words = Vec::from_iter(line.split(' ').map(OsString::from));
-        let error = Cli::try_parse_from(&words).expect_err(line);
-        tips::add(error, &words)
-            .to_string()
-            .contains("trireme status -p NAME")
-    };
-    assert!(has_tip("trireme doctor -p blue"));
-    assert!(has_tip("trireme doctor --profile=blue"));
-    assert!(!has_tip("trireme doctor -x"));
-    assert!(!has_tip("trireme version -p blue"));
-}
-
 fn words(line: &str) -> Vec<OsString> {
     ["trireme"]
         .into_iter()
@@ -242,94 +217,132 @@ fn words(line: &str) -> Vec<OsString> {
         .collect()
 }
 
-#[test]
-fn every_command_and_flag_of_0_3_0_is_parsed() {
-    let mut program = Cli::command();
-    for entry in include_str!("commands-0.3.0.txt").lines().skip(1) {
-        let (path, flags) = entry.split_once(':').unwrap();
-        for flag in flags.split_whitespace().chain([""]) {
-            let value = if flag.starts_with("--") { "=1" } else { " 1" };
-            let line = words(&format!("{path} {flag} --help").replace('=', value));
-            assert_eq!(tree::to_original(line.clone()), line);
-            match program
-                .try_get_matches_from_mut(&line)
-                .map_err(|error| error.kind())
-            {
-                Err(ErrorKind::DisplayHelp) => {}
-                Err(ErrorKind::InvalidValue | ErrorKind::ValueValidation) if flag.ends_with('=') => {}
-                Ok(_) if path == "kvstore" => {}
-                other => panic!("{path} {flag}: {other:?}"),
-            }
-        }
-    }
+fn read(line: &str) -> Invocation {
+    super::read(words(line).into_iter()).expect(line)
 }
 
 #[test]
-fn a_command_runs_under_its_original_name() {
-    for (typed, original) in [
-        ("backup restore f --copy", "restore f --copy"),
-        ("-p node backup restore f", "-p node restore f"),
-        ("--profile=a node ssh -- node ip", "--profile=a ssh -- node ip"),
-        ("run server --config f", "server --config f"),
-        ("profile defaults view", "config view"),
-    ] {
-        assert_eq!(tree::to_original(words(typed)), words(original));
-        assert_eq!(tree::to_visible(words(original)), words(typed));
-    }
-    for line in [
-        "",
-        "-p",
-        "kubectl run server",
-        "run server remove m1",
-        "node delete ip",
-    ] {
-        assert_eq!(tree::to_original(words(line)), words(line));
-    }
-}
-
-#[test]
-fn help_and_errors_show_the_visible_name_of_either_spelling() {
-    for (line, usage) in [
-        ("restore --help", "backup restore "),
-        ("help backup restore", "backup restore "),
-        ("import --wrong", "kubeadm import "),
-        ("server --help", "server <COMMAND>"),
-        ("server --pki p", "run server "),
-        ("run server -h", "run server "),
-        ("help run server", "run server "),
-        ("run", "run <COMMAND>"),
-        ("server remove --help", "server remove "),
-    ] {
-        let words = tree::to_original(words(line));
-        let text = Cli::explain(Cli::try_parse_from(&words).expect_err(line), &words).to_string();
+fn each_alias_leads_to_the_help_of_its_command() {
+    for (alias, command) in ALIASES {
+        let flag = if *alias == "server" { "--pki=p" } else { "" };
+        let line = aliases::resolve(words(&format!("{alias} {flag} --help")));
+        let help = tree().try_get_matches_from(line).expect_err(alias);
+        assert_eq!(help.kind(), ErrorKind::DisplayHelp, "{alias}");
+        let path = command.trim_end_matches(" --server");
         assert!(
-            text.contains(&format!("Usage: trireme {usage}")),
-            "{line}: {text}"
+            help.to_string().contains(&format!("Usage: trireme {path} ")),
+            "{help}"
         );
     }
 }
 
 #[test]
-fn a_profile_may_stand_between_noun_and_verb() {
-    let original = |line: &str| tree::to_original(tree::with_leading_profile(words(line)));
-    assert_eq!(original("node -p ha list"), words("-p ha node list"));
-    assert_eq!(original("node --profile=ha ssh ls"), words("--profile=ha ssh ls"));
+fn a_profile_may_stand_before_a_command_or_between_its_words() {
     for line in [
-        "",
-        "node -p",
+        "-p ha node list",
+        "node -p ha list",
         "node list -p ha",
-        "kubectl -p ha get",
-        "kvstore -p 1",
+        "--profile=ha node list",
     ] {
-        assert_eq!(original(line), words(line));
+        let Command::Local(trireme_local::cli::Command::Node(trireme_local::cli::Node::List(shown))) =
+            read(line).command
+        else {
+            panic!("another command");
+        };
+        assert_eq!(shown.selected.profile, "ha", "{line}");
     }
+    for line in [
+        "keys -p ha list",
+        "-p ha ssh -- mkdir -p x",
+        "-p ha kubectl patch -p x",
+        "-p x status -p ha",
+    ] {
+        let arguments = read(line).arguments;
+        assert_eq!(arguments.get_one("profile"), Some(&"ha".to_owned()), "{line}");
+    }
+}
+
+#[test]
+fn a_configuration_file_is_read_wherever_its_command_stands() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "pki: p\naddress: 10.0.0.1\n").unwrap();
+    for command in ["server", "run server"] {
+        let line = format!("{command} --config {}", file.path().display());
+        let Command::Run(trireme_config::flags::Command::Server(server)) = read(&line).command else {
+            panic!("another command");
+        };
+        assert_eq!(server.address.to_string(), "10.0.0.1");
+    }
+}
+
+/// A command that asked for a cluster without these flags couldn't select one, and the reverse would panic.
+#[test]
+fn a_command_selects_a_cluster_exactly_if_it_has_the_flags() {
+    let program = tree();
+    let commands: BTreeMap<_, _> = all(&program, "").into_iter().collect();
+    let mut checked = 0;
+    for (path, lines) in examples::all() {
+        let line = lines
+            .lines()
+            .find_map(|line| line.split_once(&format!("trireme {path}")));
+        let typed = crate::manual::documentation::words(&format!("trireme {path}{}", line.expect(path).1));
+        let cli = crate::manual::documentation::parse(&typed).expect(path);
+        let selects = !matches!(
+            super::needs::of(&cli.command).cluster,
+            Subject::Nothing | Subject::ThisMachine(_)
+        );
+        let has_flag = commands[path]
+            .get_arguments()
+            .any(|flag| flag.get_id() == "profile");
+        assert_eq!(selects, has_flag, "{path}");
+        checked += 1;
+    }
+    assert!(checked > 80, "only {checked} commands were found");
+}
+
+#[test]
+fn a_command_for_this_machine_names_the_one_for_a_local_cluster() {
+    for (line, remedy) in [
+        ("doctor -p a", "`trireme status -p a`"),
+        (
+            "-p a backup key",
+            "`trireme backup save BACKUP -p a --key-file FILE`",
+        ),
+        ("-p a server remove m1", "`trireme node delete -p a NAME`"),
+        ("-p a leave", "not on the local cluster `a`"),
+        ("-p a token create --server", "not on the local cluster `a`"),
+    ] {
+        let Invocation { needs, arguments, .. } = read(line);
+        let refusal = choice::make(&needs, &arguments).expect_err(line).to_string();
+        assert!(refusal.contains(remedy), "{line}: {refusal}");
+    }
+}
+
+#[test]
+fn a_sandbox_gets_the_files_that_a_command_names() {
+    for (line, path) in [
+        ("cp own 1:/there", "own"),
+        ("node cp 1:/there own", "own"),
+        ("node mount own:/there", "own"),
+        ("backup save own", "own"),
+        ("chaos run", "chaos-report"),
+    ] {
+        assert_eq!(
+            read(line).needs.client.paths,
+            [std::path::Path::new(path)],
+            "{line}"
+        );
+    }
+    assert_eq!(read("mount a:/b").needs.client.purpose, Purpose::Mount);
+    assert_eq!(read("image load f").needs.visit, Visit::Outside);
+    assert_eq!(read("image ls").needs.visit, Visit::Inside);
 }
 
 #[test]
 fn an_unknown_command_suggests_the_nearest_verb() {
     let tip = |line: &str| {
         let error = Cli::try_parse_from(words(line)).expect_err(line);
-        Cli::explain(error, &words(line)).to_string()
+        tips::add(error, &words(line)).to_string()
     };
     assert!(tip("restor").contains("'backup restore'"));
     assert!(tip("shh").contains("'node ssh'"));

@@ -1,32 +1,16 @@
-//! Replaces clap's tips for mistakes that it would explain badly.
+//! Suggests `NOUN VERB` for a verb that was typed alone. clap compares a word only with the commands of its level.
 
-use super::{Cli, tree};
 use clap::Command;
-use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+use clap::error::{ContextKind, ContextValue, Error};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-
-const DOCTOR_WITH_PROFILE: &str = "'trireme doctor' checks this machine; to check a local cluster, use \
-                                   'trireme status -p NAME' or 'trireme why -p NAME'";
+use trireme_config::aliases;
 
 /// `arguments` start with the program's name.
 pub(super) fn add(mut error: Error, arguments: &[OsString]) -> Error {
-    let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-    if error.kind() == ErrorKind::UnknownArgument
-        && arguments.get(1).is_some_and(|command| command == "doctor")
-        && matches!(flag.as_deref(), Some("-p" | "--profile"))
-    {
-        // Both would point to `--provider-id`.
-        error.remove(ContextKind::SuggestedArg);
-        error.remove(ContextKind::Usage);
-        error.insert(
-            ContextKind::Suggested,
-            ContextValue::StyledStrs(vec![DOCTOR_WITH_PROFILE.into()]),
-        );
-    }
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
         && arguments
-            .get(tree::command_index(arguments))
+            .get(aliases::command_index(arguments))
             .is_some_and(|first| first == word.as_str())
         && let Some(mut similar) = nearest_verbs(word).filter(|paths| !paths.is_empty())
     {
@@ -38,9 +22,9 @@ pub(super) fn add(mut error: Error, arguments: &[OsString]) -> Error {
 
 /// Returns each `NOUN VERB` whose verb is the name that is nearest to `word`.
 fn nearest_verbs(word: &str) -> Option<Vec<String>> {
-    let program = Cli::with_help();
+    let program = super::tree();
     let mut paths = BTreeMap::<&str, Vec<String>>::new();
-    for noun in program.get_subcommands() {
+    for noun in program.get_subcommands().filter(|noun| !noun.is_hide_set()) {
         paths.entry(noun.get_name()).or_default();
         for verb in noun.get_subcommands().filter(|verb| !verb.is_hide_set()) {
             let path = format!("{} {}", noun.get_name(), verb.get_name());

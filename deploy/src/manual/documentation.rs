@@ -1,10 +1,10 @@
 //! Checks the README, the pages in `docs` and the help's examples against the command line: commands, flags
 //! and configuration files.
 
-use crate::cli::{Cli, tree};
-use clap::{Command, CommandFactory as _, Parser as _};
+use crate::cli::{self, Cli};
+use clap::{Command, Parser as _};
 use std::path::{Path, PathBuf};
-use trireme_config::config_file;
+use trireme_config::{aliases, config_file};
 
 /// The subcommand whose arguments aren't checked, because it passes them on unparsed.
 const UNCHECKED: &str = "kvstore";
@@ -64,7 +64,7 @@ fn commands(block: &str) -> Vec<Vec<String>> {
 }
 
 /// Splits the first command of a line into words. What stands in single quotes is one word.
-fn words(line: &str) -> Vec<String> {
+pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (index, part) in line.split('\'').enumerate() {
         if index % 2 == 1 {
@@ -92,7 +92,8 @@ fn code(page: &str) -> Vec<String> {
 fn unknown_word(program: &Command, span: &str) -> Option<String> {
     let mut command = program;
     let words = span.split(|c: char| c.is_whitespace() || "[]|\\,".contains(c));
-    for word in words.filter(|word| !word.is_empty()).skip(1) {
+    let words = aliases::resolve(words.filter(|word| !word.is_empty()).map(Into::into).collect());
+    for word in words.iter().skip(1).filter_map(|word| word.to_str()) {
         if command.get_name() == UNCHECKED || word == "--" {
             return None;
         }
@@ -118,7 +119,7 @@ fn unknown_word(program: &Command, span: &str) -> Option<String> {
 }
 
 /// Parses a command, with valid values for its placeholders.
-fn parse(command: &[String]) -> Result<Cli, clap::Error> {
+pub fn parse(command: &[String]) -> Result<Cli, clap::Error> {
     let token = format!("abcdef.0123456789abcdef.{}.{}", "0".repeat(64), "a".repeat(26));
     let words = command.iter().map(|word| match word.as_str() {
         "TOKEN" => token.as_str(),
@@ -126,12 +127,12 @@ fn parse(command: &[String]) -> Result<Cli, clap::Error> {
         "A" | "B" | "C" => "10.0.0.1",
         word => word,
     });
-    Cli::try_parse_from(tree::to_original(words.map(Into::into).collect()))
+    Cli::try_parse_from(aliases::resolve(words.map(Into::into).collect()))
 }
 
 #[test]
 fn the_command_line_accepts_every_example_in_the_help() {
-    let program = Cli::with_help();
+    let program = cli::tree();
     let mut pending = vec![&program];
     let mut checked = 0;
     while let Some(command) = pending.pop() {
@@ -171,12 +172,11 @@ fn the_command_line_accepts_every_command_in_a_block() {
 
 #[test]
 fn commands_and_flags_in_the_text_exist() {
-    let visible = Cli::with_help();
-    let program = Cli::command();
+    let program = cli::tree();
     let mut checked = 0;
     for (page, text) in pages() {
         for span in code(&text).iter().filter(|span| span.starts_with("trireme ")) {
-            let unknown = unknown_word(&visible, span).and(unknown_word(&program, span));
+            let unknown = unknown_word(&program, span);
             assert_eq!(unknown, None, "{}: {span}", page.display());
             checked += 1;
         }
@@ -186,7 +186,7 @@ fn commands_and_flags_in_the_text_exist() {
 
 #[test]
 fn words_that_are_neither_commands_nor_flags_are_found() {
-    let unknown = |span| unknown_word(&Cli::command(), span);
+    let unknown = |span| unknown_word(&cli::tree(), span);
     assert_eq!(unknown("trireme upp").as_deref(), Some("upp"));
     assert_eq!(
         unknown("trireme up --topologie X").as_deref(),
@@ -198,13 +198,13 @@ fn words_that_are_neither_commands_nor_flags_are_found() {
 
 #[test]
 fn configuration_files_have_keys_that_exist() {
-    let program = Cli::command();
+    let program = cli::tree();
     let mut checked = 0;
     for (page, text) in pages() {
         for block in blocks(&text, "yaml") {
             let role = CONFIGURATIONS.iter().find(|(first, _)| block.starts_with(first));
             let Some((_, role)) = role else { continue };
-            let command = program.find_subcommand(role).expect("a role");
+            let command = config_file::named_command(&program, &["trireme", "run", role].map(Into::into));
             if let Err(error) = config_file::flags(command, block, |_| false) {
                 panic!("{}: {error:#}", page.display());
             }
@@ -216,16 +216,12 @@ fn configuration_files_have_keys_that_exist() {
 
 #[test]
 fn an_unknown_key_points_to_the_present_name_of_its_command() {
-    let program = Cli::command();
-    for command in program
-        .get_subcommands()
-        .filter(|command| config_file::has_flag(command, "config"))
-    {
+    let program = cli::tree();
+    let commands = cli::tests::all(&program, "").into_iter();
+    for (path, command) in commands.filter(|(_, command)| config_file::has_flag(command, "config")) {
         let error = config_file::flags(command, "x: 1", |_| false)
             .unwrap_err()
             .to_string();
-        let moved = tree::PATHS.iter().find(|(name, _)| *name == command.get_name());
-        let path = moved.map_or(command.get_name().to_owned(), |(_, path)| path.join(" "));
         assert!(error.contains(&format!("`trireme {path} --help`")), "{error}");
     }
 }

@@ -4,6 +4,7 @@
 //! the machine's own programs, which often lack security fixes. The network tools come after the machine's, which
 //! fit its firewall.
 
+use anyhow::Context as _;
 use std::ffi::OsStr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -20,10 +21,10 @@ const OF_THE_MACHINE: [&str; 6] = [
     "/bin",
 ];
 
-/// Restarts this process with the bundled programs in its `PATH`, unless it has them or there are none.
+/// Adds the bundled programs to this process's `PATH`, unless it has them or there are none.
 ///
 /// # Errors
-/// When the program can't be started again.
+/// When the process has started a thread already.
 pub fn add_to_path() -> anyhow::Result<()> {
     let Ok(program) = std::env::current_exe() else {
         return Ok(());
@@ -37,7 +38,7 @@ pub fn add_to_path() -> anyhow::Result<()> {
     let Some(Ok(path)) = directories.map(std::env::join_paths) else {
         return Ok(());
     };
-    Err(crate::command::restart_with([("PATH", path)]))
+    syscalls::environment::set("PATH", &path).context("failed to set PATH")
 }
 
 /// Returns the bundle of a program. Beside `/tmp/bin`, another user could have made it.

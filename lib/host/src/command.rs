@@ -50,7 +50,7 @@ pub fn filter(program: &str, args: &[&str], input: &[u8]) -> anyhow::Result<Vec<
     Ok(output.stdout)
 }
 
-/// Re-executes this program with further variables, because a process can't safely change its own.
+/// Re-executes this program with further variables, which then also show in `/proc/PID/environ`.
 /// Returns only on failure.
 pub fn restart_with(variables: impl IntoIterator<Item = (&'static str, impl AsRef<OsStr>)>) -> anyhow::Error {
     let mut arguments = std::env::args_os();

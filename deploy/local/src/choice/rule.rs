@@ -7,6 +7,7 @@
 //! A command that needs a machine's files fails if the flags name a cluster whose files aren't here. One that
 //! can't act on a local cluster refuses `-p`, and ignores `TRIREME_PROFILE`.
 
+use crate::needs::{Instead, Usage};
 use crate::profile;
 use std::path::{Path, PathBuf};
 use trireme_config::kubeconfig::Source;
@@ -21,31 +22,6 @@ pub struct Flags {
     pub profile: Option<String>,
     /// Otherwise, commands that act only on this machine ignore the profile.
     pub is_profile_binding: bool,
-}
-
-/// What a command needs of a cluster, and which one it takes by default.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Usage {
-    /// The API, as the user and in the namespace of the context.
-    User,
-    /// The API.
-    Administrator,
-    Images,
-    Services,
-    /// A server's keys, which may also lie beside the kubeconfig.
-    Store,
-    /// The keys of this machine or of a local cluster. `--pki` comes before `-p`.
-    Keys,
-    /// Like `Keys`, but a machine that has keys ignores `TRIREME_PROFILE`, as in 0.3.0.
-    KeyChanges,
-    /// The programs of this machine or of a local cluster.
-    Programs,
-    /// The files of this machine.
-    Machine,
-    /// A local cluster.
-    Local,
-    /// A local cluster, whatever kubectl's context is. The command replaces or overrides that.
-    Switch,
 }
 
 pub struct Facts {
@@ -121,54 +97,43 @@ pub enum Refusal {
         "failed to read the context that --kubeconfig or --context names; `kubectl config get-contexts` lists them"
     )]
     Unreadable,
-    #[error("this command acts on the machine that it runs on, and not on the local cluster `{0}`")]
-    Local(String),
-    #[error(
-        "this command acts on the machine that it runs on; to back up the local cluster `{0}`, write a passphrase \
-         of your choice to a file, and run `trireme backup save BACKUP -p {0} --key-file FILE`"
-    )]
-    LocalBackup(String),
-    #[error(
-        "this command acts on the machine that it runs on, and not on the local cluster `{0}`; \
-         `trireme node delete -p {0} NAME` removes one of its nodes or servers"
-    )]
-    LocalRemoval(String),
+    #[error("this command acts on the machine that it runs on, and not on the local cluster `{0}`{remedy}", remedy = remedy(.0, *.1))]
+    Local(String, Instead),
     #[error(
         "--pki acts on the keys in a directory, and not on the local cluster `{0}`; leave out one of the flags"
     )]
     TwoClusters(String),
 }
 
-impl Refusal {
-    /// Adds a remedy, if the command that begins with `words` has one.
-    pub fn of_command(self, words: &[String]) -> Self {
-        match (self, words) {
-            (Self::Local(name), [group, command, ..])
-                if group == "backup" && matches!(command.as_str(), "key" | "schedule") =>
-            {
-                Self::LocalBackup(name)
-            }
-            (Self::Local(name), _) if words.iter().take(2).any(|word| word == "remove") => {
-                Self::LocalRemoval(name)
-            }
-            (other, _) => other,
+fn remedy(name: &str, instead: Instead) -> String {
+    match instead {
+        Instead::Nothing => String::new(),
+        Instead::SaveBackup => format!(
+            "; to back that up, write a passphrase of your choice to a file, and run \
+             `trireme backup save BACKUP -p {name} --key-file FILE`"
+        ),
+        Instead::DeleteNode => {
+            format!("; `trireme node delete -p {name} NAME` removes one of its nodes or servers")
         }
+        Instead::ShowStatus => format!("; `trireme status -p {name}` and `trireme why -p {name}` check that"),
     }
 }
 
 pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refusal> {
     let is_named = flags.source.is_given() || flags.is_profile_binding;
     let usage = match usage {
-        Usage::KeyChanges if !is_named && facts.machine != Machine::Nothing => Usage::Machine,
+        Usage::KeyChanges if !is_named && facts.machine != Machine::Nothing => {
+            Usage::Machine(Instead::Nothing)
+        }
         other => other,
     };
-    let of_flag = if flags.source.is_given() {
+    let by_flag = if flags.source.is_given() {
         Some(choose_by_context(flags, usage, facts)?)
     } else {
         choose_by_name(flags, usage)?
     };
-    let is_default = of_flag.is_none();
-    let way = of_flag.unwrap_or_else(|| default(usage, facts));
+    let is_default = by_flag.is_none();
+    let way = by_flag.unwrap_or_else(|| default(usage, facts));
     let context = facts.context.as_ref();
     let chosen = match (&way, context) {
         (Place::Elsewhere, Some(context)) => context.leads_to.clone(),
@@ -181,7 +146,7 @@ pub fn choose(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Choice, Refu
         let flags = match usage {
             Usage::Switch => return None,
             Usage::Local => "-p",
-            Usage::Machine => "--context or --pki",
+            Usage::Machine(_) => "--context or --pki",
             _ => "--context, -p or --pki",
         };
         Some(Warning::NotCurrent {
@@ -219,15 +184,15 @@ fn choose_by_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place
     let context = facts.context.as_ref().ok_or(Refusal::Unreadable)?;
     Ok(match (usage, &context.leads_to) {
         (Usage::User, _) => Place::Elsewhere,
-        (Usage::Machine, Place::Local(name)) => return Err(Refusal::Local(name.clone())),
-        (Usage::Keys | Usage::KeyChanges | Usage::Programs | Usage::Machine, Place::Elsewhere) => {
+        (Usage::Machine(instead), Place::Local(name)) => return Err(Refusal::Local(name.clone(), instead)),
+        (Usage::Keys | Usage::KeyChanges | Usage::Programs | Usage::Machine(_), Place::Elsewhere) => {
             return Err(context
                 .name
                 .clone()
                 .map_or(Refusal::Unreadable, Refusal::Elsewhere));
         }
         (Usage::Store, Place::Machine) if facts.machine != Machine::Server => Place::Elsewhere,
-        (Usage::Store | Usage::Keys | Usage::KeyChanges | Usage::Programs | Usage::Machine, place) => {
+        (Usage::Store | Usage::Keys | Usage::KeyChanges | Usage::Programs | Usage::Machine(_), place) => {
             place.clone()
         }
         // Any other context or file may have a user with fewer rights.
@@ -238,17 +203,19 @@ fn choose_by_context(flags: &Flags, usage: Usage, facts: &Facts) -> Result<Place
 
 fn choose_by_name(flags: &Flags, usage: Usage) -> Result<Option<Place>, Refusal> {
     Ok(match (&flags.profile, usage) {
-        (Some(name), Usage::Machine) if flags.is_profile_binding => return Err(Refusal::Local(name.clone())),
+        (Some(name), Usage::Machine(instead)) if flags.is_profile_binding => {
+            return Err(Refusal::Local(name.clone(), instead));
+        }
         (Some(name), Usage::KeyChanges) if flags.is_profile_binding && flags.pki.is_some() => {
             return Err(Refusal::TwoClusters(name.clone()));
         }
         _ if flags.pki.is_some()
             && (flags.profile.is_none()
-                || matches!(usage, Usage::Keys | Usage::KeyChanges | Usage::Machine)) =>
+                || matches!(usage, Usage::Keys | Usage::KeyChanges | Usage::Machine(_))) =>
         {
             Some(Place::Machine)
         }
-        (_, Usage::Machine) => None,
+        (_, Usage::Machine(_)) => None,
         (profile, _) => profile.clone().map(Place::Local),
     })
 }
@@ -271,7 +238,7 @@ fn default(usage: Usage, facts: &Facts) -> Place {
     };
     match usage {
         Usage::Local | Usage::Switch => local(),
-        Usage::Machine => Place::Machine,
+        Usage::Machine(_) => Place::Machine,
         Usage::Images if facts.default == DefaultCluster::OfRoot => local(),
         Usage::Services if facts.default != DefaultCluster::Absent => local(),
         Usage::User | Usage::Services if facts.context.is_some() => Place::Elsewhere,

@@ -1,4 +1,7 @@
-use super::rule::{self, Context, DefaultCluster, Facts, Flags, Machine, Place, Usage, Warning};
+use super::rule::{self, Context, DefaultCluster, Facts, Flags, Machine, Place, Warning};
+use crate::needs::{Instead, Usage};
+
+const MACHINE: Usage = Usage::Machine(Instead::Nothing);
 
 /// `$NAME` stands for `TRIREME_PROFILE`.
 fn flags(line: &str) -> Flags {
@@ -7,7 +10,7 @@ fn flags(line: &str) -> Flags {
             .find_map(|word| Some(word.strip_prefix(prefix)?.to_owned()))
     };
     Flags {
-        source: super::Source {
+        source: trireme_config::kubeconfig::Source {
             file: value("--kubeconfig=").map(Into::into),
             context: value("--context="),
         },
@@ -81,7 +84,7 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::Keys, "", "local", "-p trireme"),
     (Usage::Programs, "", "worker local", "machine"),
     (Usage::Programs, "", "keys local", "-p trireme"),
-    (Usage::Machine, "", "server prod>far", "machine, not current"),
+    (MACHINE, "", "server prod>far", "machine, not current"),
     (Usage::Local, "", "server trireme-a>a", "-p trireme, not current"),
     (Usage::Switch, "", "server prod>far", "-p trireme"),
     // A flag's cluster is never replaced by a default.
@@ -104,11 +107,11 @@ const CASES: &[(Usage, &str, &str, &str)] = &[
     (Usage::Programs, "--kubeconfig=f", "server damaged>far", "refused"),
     (Usage::Programs, "--kubeconfig=f", "server trireme-a>a", "-p a"),
     (Usage::Keys, "--context=prod", "server prod>far", "refused"),
-    (Usage::Machine, "--context=prod", "server prod>machine", "machine"),
-    (Usage::Machine, "--context=trireme", "server trireme>trireme", "refused"),
-    (Usage::Machine, "-p=a", "server", "refused"),
+    (MACHINE, "--context=prod", "server prod>machine", "machine"),
+    (MACHINE, "--context=trireme", "server trireme>trireme", "refused"),
+    (MACHINE, "-p=a", "server", "refused"),
     // Flags that disagree.
-    (Usage::Machine, "$a", "server", "machine, ignoring"),
+    (MACHINE, "$a", "server", "machine, ignoring"),
     (Usage::User, "-p=a --context=ann", "ann>a", "--context ann"),
     (Usage::User, "-p=a --context=prod", "prod>far", "--context prod, ignoring"),
     (Usage::Store, "-p=a --pki=k", "", "-p a, ignoring"),
@@ -157,14 +160,5 @@ fn advice_names_its_cluster_unless_there_is_only_one() {
             is_obvious,
             "`{given}` with {found}"
         );
-    }
-}
-
-#[test]
-fn a_refused_backup_command_names_the_one_for_a_local_cluster() {
-    for (command, has_remedy) in [(["backup", "key"], true), (["server", "remove"], false)] {
-        let error = super::check_leading_profile("a", &command.map(Into::into)).unwrap_err();
-        let remedy = "`trireme backup save BACKUP -p a --key-file FILE`";
-        assert_eq!(error.to_string().contains(remedy), has_remedy, "{error}");
     }
 }

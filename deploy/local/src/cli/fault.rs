@@ -35,9 +35,6 @@ pub enum Command {
     Bridge(Machines),
     /// Add latency to a machine, or between two machines
     Delay(Delay),
-    /// Like `delay`, but with a bandwidth limit by default
-    #[command(hide = true, mut_arg("rate", |rate| rate.default_value("1mbit")))]
-    Slow(Delay),
     /// Cause packet loss on a machine, or between two machines
     Loss(Loss),
     /// Slow down the disk of a store member; needs `up --store-disk`
@@ -158,10 +155,9 @@ impl Command {
             | Self::PowerCut(machines)
             | Self::SlowDisk(SlowDisk { machines, .. })
             | Self::Clock(Clock { machines, .. }) => &machines.selected,
-            Self::Cut(links)
-            | Self::Delay(Delay { links, .. })
-            | Self::Slow(Delay { links, .. })
-            | Self::Loss(Loss { links, .. }) => &links.selected,
+            Self::Cut(links) | Self::Delay(Delay { links, .. }) | Self::Loss(Loss { links, .. }) => {
+                &links.selected
+            }
             Self::KillAll(selected)
             | Self::Roll(selected)
             | Self::Dns(Dns { selected, .. })
@@ -174,7 +170,7 @@ impl Command {
 mod tests {
     use super::Command;
     use chaos_engine::Kind;
-    use clap::{FromArgMatches as _, Subcommand as _};
+    use clap::Subcommand as _;
     use std::collections::BTreeSet;
 
     fn program() -> clap::Command {
@@ -189,18 +185,9 @@ mod tests {
             .filter(|command| command.get_name() != "heal")
         {
             let kind: Kind = command.get_name().parse().unwrap();
-            assert_eq!(command.is_hide_set(), kind.to_string() != command.get_name());
-            offered.extend((!command.is_hide_set()).then_some(kind));
+            assert_eq!(kind.to_string(), command.get_name());
+            offered.insert(kind);
         }
         assert_eq!(offered, Kind::ALL.into());
-    }
-
-    #[test]
-    fn only_the_released_name_of_a_delay_limits_the_bandwidth_by_default() {
-        let rate = |name| match Command::from_arg_matches(&program().get_matches_from(["fault", name, "1"])) {
-            Ok(Command::Delay(delay) | Command::Slow(delay)) => delay.rate,
-            other => panic!("{other:?}"),
-        };
-        assert_eq!([rate("delay"), rate("slow")], [None, Some("1mbit".to_owned())]);
     }
 }

@@ -142,7 +142,7 @@ mod tests {
     use crate::profile::Profile;
     use clap::Parser as _;
     use serde_json::json;
-    use trireme_config::flags::{Cli, Command, ServerRole};
+    use trireme_config::flags::{Cli, Command};
     use trireme_config::saved::{agent_of, server_of};
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
             let text = std::fs::read_to_string(&file).unwrap();
             assert!(text.contains("# mine"), "{text}");
             match Cli::parse_from(format!("trireme {} --zone a", args.join(" ")).split(' ')).command {
-                Command::Server(ServerRole::Run(server)) => {
+                Command::Server(server) => {
                     assert_eq!(json!(server), json!(server_of(&text).unwrap()))
                 }
                 Command::Agent(agent) => assert_eq!(json!(agent), json!(agent_of(&text).unwrap())),

@@ -110,7 +110,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Drains a server, and runs `trireme server remove` for it on another one, as an administrator would.
+    /// Drains a server, and runs `trireme remove` for it on another one, as an administrator would.
     async fn remove_server(&self, client: &kube::Client, server: &Machine) -> anyhow::Result<()> {
         let profile = &self.profile;
         ensure!(
@@ -147,7 +147,7 @@ impl Cluster {
         if is_listed {
             let mut words = machine::entrance(profile, other);
             let program = self.program.to_string_lossy();
-            words.extend(["--", &program, "server", "remove", &server.name].map(str::to_owned));
+            words.extend(["--", &program, "remove", "--server", "--force", &server.name].map(str::to_owned));
             command::run("nsenter", &Vec::from_iter(words.iter().map(String::as_str)))?;
         }
         Ok(())

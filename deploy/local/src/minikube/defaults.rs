@@ -2,7 +2,7 @@
 //!
 //! They apply only to new clusters; an existing one keeps its settings.
 
-use super::Config;
+use super::Defaults;
 use crate::cli::Cli;
 use crate::profile::{self, Profile};
 use crate::{sandbox, simulated};
@@ -12,7 +12,7 @@ use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use trireme_config::config_file;
+use trireme_config::{aliases, config_file};
 use trireme_host::output::print_json;
 use trireme_host::{files, yaml_edit};
 use trireme_machines::cli::Output;
@@ -23,11 +23,11 @@ const UP: &str = "up";
 ///
 /// # Errors
 /// When the flag doesn't exist or doesn't accept the value, or the file can't be read or written.
-pub fn run(command: &Config) -> anyhow::Result<()> {
+pub fn run(command: &Defaults) -> anyhow::Result<()> {
     let path = path()?;
     let mut defaults = load(&path)?;
     match command {
-        Config::Set { name, values } => {
+        Defaults::Set { name, values } => {
             check(name, values)?;
             let values: Vec<Value> = values.iter().map(|value| value.as_str().into()).collect();
             let value = match <[Value; 1]>::try_from(values) {
@@ -37,32 +37,29 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
             defaults.insert(name.as_str().into(), value);
             return save(&path, &defaults);
         }
-        Config::Unset { name } => {
+        Defaults::Unset { name } => {
             defaults.remove(name.as_str());
             return save(&path, &defaults);
         }
-        Config::Get { name, format } => match defaults.get(name.as_str()) {
+        Defaults::Get { name, format } => match defaults.get(name.as_str()) {
             Some(value) if format.output == Output::Json => print_json(value)?,
             Some(value) => print!("{}", yaml::to_string(value)?),
             None => bail!("no default is set for `{name}`"),
         },
-        Config::View(format) if format.output == Output::Json => print_json(&defaults)?,
-        Config::View(_) if defaults.is_empty() => {}
-        Config::View(_) => print!("{}", yaml::to_string(&defaults)?),
+        Defaults::View(format) if format.output == Output::Json => print_json(&defaults)?,
+        Defaults::View(_) if defaults.is_empty() => {}
+        Defaults::View(_) => print!("{}", yaml::to_string(&defaults)?),
     }
     Ok(())
 }
 
 /// Appends the user's defaults to `arguments` if the command is an `up` or a `start` that creates
-/// a new cluster.
-pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
-    if arguments
-        .get(1)
-        .is_none_or(|command| command != UP && command != "start")
-    {
+/// a new cluster. `program` is the whole command tree.
+pub fn expand(program: &clap::Command, mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
+    let command = arguments.get(aliases::command_index(&arguments));
+    if command.is_none_or(|command| command != UP && command != "start") {
         return Ok(arguments);
     }
-    let program = Cli::command();
     // The caller parses the arguments again and reports errors.
     let Ok(matches) = program.clone().try_get_matches_from(&arguments) else {
         return Ok(arguments);

@@ -4,8 +4,10 @@ use super::directories::{self, RUN_ROOT};
 use super::{check_name, how_to_create, snapshots};
 use anyhow::Context as _;
 use rustix::fs::{FlockOperation, flock};
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
+use trireme_config::aliases;
 use trireme_host::files;
 
 /// The exclusive lock on a profile. Dropping it releases the lock.
@@ -54,18 +56,24 @@ pub(super) fn lock_file(path: &Path, purpose: &str) -> anyhow::Result<Guard> {
         flock(&file, FlockOperation::LockExclusive)
             .with_context(|| format!("failed to lock {}", path.display()))?;
     }
-    let words = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
-    let holder = format!("`trireme {}` (pid {})", command(&words), std::process::id());
+    let holder = format!(
+        "`trireme {}` (pid {})",
+        command(std::env::args_os().collect()),
+        std::process::id()
+    );
     // A full disk must not prevent `trireme delete`.
     let _only_for_messages = std::fs::write(path, holder);
     Ok(Guard(file))
 }
 
 /// Returns the subcommand of a command line. Arguments are left out, because they may be secret.
-fn command(words: &[String]) -> String {
+fn command(words: Vec<OsString>) -> String {
+    let words = aliases::resolve(words);
+    let words = words[aliases::command_index(&words)..].iter();
+    let words: Vec<&str> = words.map_while(|word| word.to_str()).collect();
     let groups = ["chaos", "fault", "image", "node", "profile", "snapshot", "store"];
-    let depth = 1 + usize::from(words.get(1).is_some_and(|word| groups.contains(&word.as_str())));
-    let names = words.iter().skip(1).take(depth).map(String::as_str);
+    let depth = 1 + usize::from(words.first().is_some_and(|word| groups.contains(word)));
+    let names = words.into_iter().take(depth);
     Vec::from_iter(names.take_while(|word| !word.starts_with('-'))).join(" ")
 }
 
@@ -73,7 +81,8 @@ fn command(words: &[String]) -> String {
 mod tests {
     #[test]
     fn a_holder_is_named_without_its_arguments() {
-        let named = |line: &str| super::command(&Vec::from_iter(line.split(' ').map(str::to_owned)));
+        let named = |line: &str| super::command(line.split(' ').map(Into::into).collect());
+        assert_eq!(named("trireme -p a pause"), "profile pause");
         assert_eq!(named("trireme up secret"), "up");
         assert_eq!(named("trireme fault heal secret"), "fault heal");
         assert_eq!(named("trireme node --token=secret add"), "node");

@@ -1,6 +1,6 @@
 //! The commands that maintain a cluster.
 
-use crate::cli::{Machine, Output, Target};
+use crate::cli::{Machine, Naming, Output, Target, hidden};
 use apiserver_server::store_health::StoreKind;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -33,23 +33,57 @@ pub enum Command {
     /// List, renew, revoke or rotate certificates, or create the PKI of a cluster that runs without `init`
     Keys(Keys),
     /// Remove a lost worker, server or store member from the cluster, and revoke its certificates
+    #[command(mut_arg("profile", hidden))]
     Remove(super::revocation::Remove),
+    /// List or repair the servers of a cluster
+    #[command(
+        subcommand,
+        after_help = "`trireme run server --help` lists a server's flags. `trireme remove --server` removes a lost server."
+    )]
+    Server(Server),
     /// Move the store between the servers and machines of its own, or lower the cluster's size
     #[command(subcommand)]
     Store(Store),
     /// Back up a cluster with its keys, or restore it
     #[command(subcommand)]
     Backup(Backup),
-    /// Restore a backup: make this machine the first server of the cluster; others join it.
+    /// Migrate a cluster from kubeadm, or back to it
+    #[command(subcommand)]
+    Kubeadm(Kubeadm),
+    /// Upgrade this machine, or a whole local cluster, to another version.
     ///
-    /// Nothing changes until the backup's store has been rebuilt and decrypted. The command refuses if it
-    /// finds that the original cluster would go on working. A store that was on separate machines is restored
-    /// on this server. An upgrade that `trireme apply` had begun doesn't continue.
-    ///
-    /// In a copy, the PVs of other provisioners get the policy `Retain`, so no driver deletes the original's
-    /// disks. On a machine that has the original's volumes, a copy needs `--no-node`. It runs no
-    /// restored workload until `trireme release`.
-    Restore(Box<Restore>),
+    /// If you run it on all machines at once, servers take turns, and one node tries the release before the
+    /// others. A machine that is down doesn't wait. The previous binary is kept as `trireme.previous`. If
+    /// nothing runs and there is no systemd unit, the binary that runs the command is replaced.
+    Upgrade(Upgrade),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Server {
+    /// List servers and store members: leader, lag, failures
+    List {
+        #[command(flatten)]
+        directories: Directories,
+        /// Format of the output
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+        #[command(flatten)]
+        naming: Naming,
+    },
+    /// Set this machine's damaged store aside, and get the data from the other members
+    Rejoin {
+        #[command(flatten)]
+        directories: Directories,
+    },
+    /// Recover from a permanent loss of quorum, with only this machine's data
+    ResetQuorum {
+        #[command(flatten)]
+        directories: Directories,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Kubeadm {
     /// Migrate from kubeadm: make this machine the first server, with the cluster's etcd data and PKI.
     ///
     /// The command refuses while etcd has another member, or an external etcd has another API server. It also
@@ -68,12 +102,6 @@ pub enum Command {
     ///
     /// After an export, remove the finalizer `trireme.io/folder` to delete a PV of the default storage class.
     Export(Export),
-    /// Upgrade this machine, or a whole local cluster, to another version.
-    ///
-    /// If you run it on all machines at once, servers take turns, and one node tries the release before the
-    /// others. A machine that is down doesn't wait. The previous binary is kept as `trireme.previous`. If
-    /// nothing runs and there is no systemd unit, the binary that runs the command is replaced.
-    Upgrade(Upgrade),
 }
 
 #[derive(Debug, Args)]
@@ -111,7 +139,7 @@ pub struct Apply {
 }
 
 #[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(subcommand_negates_reqs = true)]
 pub struct Keys {
     #[command(subcommand)]
     pub command: Option<KeyCommand>,
@@ -129,12 +157,16 @@ pub enum KeyCommand {
         /// Format of the output
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
+        #[command(flatten)]
+        naming: Naming,
     },
     /// Renew the certificates of this server, or of a local cluster's servers; they are also renewed automatically
     Renew {
         /// Directory with the keys
         #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
         pki: PathBuf,
+        #[command(flatten)]
+        naming: Naming,
     },
     /// Rotate the CAs, the service account key and the built-in encryption key, for example after a server was stolen
     Rotate(Rotate),
@@ -150,6 +182,8 @@ pub struct Rotate {
     /// How long pods have to read their new tokens before the old ones are refused
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
     pub token_grace: Duration,
+    #[command(flatten)]
+    pub naming: Naming,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -219,6 +253,7 @@ pub enum Backup {
     /// Every server needs the role, and all must run the same release. Roles are tested only against mocks.
     /// To renew a key, set the schedule again. Or rewrite the file on any server: the cluster takes the new
     /// key if its own has a session token, or has stopped working.
+    #[command(mut_arg("profile", hidden))]
     Schedule(Box<Schedule>),
     /// List backups, with their clusters and the times that they restore
     List(Box<ListBackups>),
@@ -227,7 +262,18 @@ pub enum Backup {
     /// The store is rebuilt in `/var/tmp` or `$TMPDIR`. In a folder or a bucket, the newest state is checked.
     Verify(Box<Verify>),
     /// Reveal the passphrase of scheduled backups
+    #[command(mut_arg("profile", hidden))]
     Key(Key),
+    /// Restore a backup: make this machine the first server of the cluster; others join it.
+    ///
+    /// Nothing changes until the backup's store has been rebuilt and decrypted. The command refuses if it
+    /// finds that the original cluster would go on working. A store that was on separate machines is restored
+    /// on this server. An upgrade that `trireme apply` had begun doesn't continue.
+    ///
+    /// In a copy, the PVs of other provisioners get the policy `Retain`, so no driver deletes the original's
+    /// disks. On a machine that has the original's volumes, a copy needs `--no-node`. It runs no
+    /// restored workload until `trireme release`.
+    Restore(Box<Restore>),
 }
 
 #[derive(Debug, Args)]
@@ -268,6 +314,8 @@ pub struct Schedule {
     /// Directory with this machine's keys
     #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
     pub pki: PathBuf,
+    #[command(flatten)]
+    pub naming: Naming,
 }
 
 #[derive(Debug, Args)]
@@ -275,6 +323,8 @@ pub struct Key {
     /// Directory with this machine's keys
     #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
     pub pki: PathBuf,
+    #[command(flatten)]
+    pub naming: Naming,
 }
 
 #[derive(Debug, Args)]

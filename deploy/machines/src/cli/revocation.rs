@@ -1,6 +1,6 @@
 //! The command lines that revoke certificates.
 
-use crate::cli::Output;
+use crate::cli::{Naming, Output};
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
@@ -22,6 +22,8 @@ pub enum Command {
         /// Format of the output
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
+        #[command(flatten)]
+        naming: Naming,
     },
     /// Undo a revocation
     #[command(group = ArgGroup::new("selected").args(SELECTORS).arg("all").required(true))]
@@ -34,6 +36,8 @@ pub enum Command {
         /// Directory with this server's keys
         #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
         pki: PathBuf,
+        #[command(flatten)]
+        naming: Naming,
     },
 }
 
@@ -56,6 +60,8 @@ pub struct Revoke {
     /// Directory with this server's keys
     #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
     pub pki: PathBuf,
+    #[command(flatten)]
+    pub naming: Naming,
 }
 
 #[derive(Debug, Args)]
@@ -87,6 +93,8 @@ pub struct Remove {
     /// Directory with this server's keys
     #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
     pub pki: PathBuf,
+    #[command(flatten)]
+    pub naming: Naming,
 }
 
 /// Returns a serial number in the form in which API servers compare it.

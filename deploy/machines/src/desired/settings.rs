@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use trireme_config::config_file::cluster::Flags;
-use trireme_config::flags::{Agent, Cli, Command, Server, ServerRole};
+use trireme_config::flags::{Agent, Cli, Command, Server};
 use trireme_config::machine::Part;
 use trireme_config::saved::role;
 use trireme_config::saved::server_of;
@@ -66,7 +66,7 @@ pub fn from_text(part: Part, text: &str) -> anyhow::Result<Values> {
 /// Returns a server with these flags, on no particular machine.
 pub fn server_with(flags: &Flags) -> anyhow::Result<Server> {
     match parsed(&["server", "--pki=/", "--address=0.0.0.0"], flags)? {
-        Command::Server(ServerRole::Run(server)) => Ok(*server),
+        Command::Server(server) => Ok(*server),
         _ => bail!("internal error: the flags of a server select another command"),
     }
 }

@@ -386,8 +386,10 @@ mod tests {
 
     fn restored_as(relation: Relation, saved: &str, former: &PreviousConfig, flags: &[&str]) -> Settings {
         let agent = "{name: old, address: 10.0.0.1, server: 's:1', ca: /c, max-pods: 50, cloud-provider: external, provider-id: i}";
-        let words = [&["trireme", "restore", "FILE"], flags].concat();
-        let AnyCommand::Operations(Command::Restore(options)) = Cli::parse_from(words).command else {
+        let words = [&["trireme", "backup", "restore", "FILE"], flags].concat();
+        let AnyCommand::Operations(Command::Backup(crate::cli::operations::Backup::Restore(options))) =
+            Cli::parse_from(words).command
+        else {
             panic!("another command");
         };
         let contents = Contents {

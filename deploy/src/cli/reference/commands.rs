@@ -3,9 +3,9 @@
 use super::flags::{self, Description};
 use super::markdown::{code, link, row, sentence, table};
 use crate::cli::help::GROUPS;
-use crate::cli::tree::PATHS;
 use clap::{Command, Subcommand as _};
 use std::collections::BTreeMap;
+use trireme_config::aliases::ALIASES;
 use trireme_roles::member::{self, SnapshotCommand};
 
 const INTRODUCTION: &str = "\
@@ -17,11 +17,10 @@ information. A flag that several commands share is described once, and the other
 
 The environment variable `TRIREME_LOG` sets the log level, such as `debug` or `info,apiserver_server=debug`.";
 
-const ALIASES: &str = "\
+const ALIASES_INTRODUCTION: &str = "\
 ## Aliases
 
-These shorter names work too, with the same flags. Use them with 0.3.0 and earlier, which know no others. There,
-`trireme server remove` removes a server; it still does.";
+These names work too, with the same flags. `server` is an alias only before a flag.";
 
 #[derive(Default)]
 struct Page {
@@ -45,11 +44,15 @@ pub fn page(program: &Command) -> Vec<String> {
             page.add_command(program.find_subcommand(name).expect("a command"), name);
         }
     }
-    let aliases = PATHS
-        .iter()
-        .map(|(alias, path)| row(&[&code(alias), &link("", &path.join(" "))]));
+    let aliases = ALIASES.iter().map(|(alias, command)| {
+        let target = match command.split_once(" --") {
+            Some((path, flag)) => format!("{} with `--{flag}`", link("", path)),
+            None => link("", command),
+        };
+        row(&[&code(alias), &target])
+    });
     page.blocks.extend([
-        ALIASES.to_owned(),
+        ALIASES_INTRODUCTION.to_owned(),
         table(&["alias", "command"], &Vec::from_iter(aliases)),
     ]);
     page.blocks

@@ -42,7 +42,7 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
         Command::Loss(loss) => {
             return add(cluster, &loss.links, |links, link| links.lose(link, loss.percent)).await;
         }
-        Command::Delay(slow) | Command::Slow(slow) => {
+        Command::Delay(slow) => {
             let delay = Delay {
                 rate: slow.rate,
                 milliseconds: Some(slow.delay_ms),
