@@ -1,4 +1,4 @@
-//! Finds the commit that is built, and passes it to the binary's crate. Also sends `memcmp` to `memory/`.
+//! Finds the commit and the profile that are built, and passes them to the binary's crate. Also sends `memcmp` to `memory/`.
 //!
 //! `git archive` writes the commit into the file `COMMIT`, so a tarball knows it too.
 //! Uncommitted changes aren't noticed.
@@ -12,6 +12,10 @@ const DAY: u64 = 24 * 3600;
 
 fn main() {
     println!("cargo::rustc-link-arg-bins=-Wl,--wrap=memcmp,--wrap=bcmp");
+    // Cargo calls every profile that inherits from `dev` "debug".
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        println!("cargo::rustc-env=TRIREME_BUILD_QUICK=true");
+    }
     println!("cargo::rerun-if-changed=COMMIT");
     let archived = std::fs::read_to_string("COMMIT")
         .ok()

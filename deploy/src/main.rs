@@ -19,6 +19,7 @@ use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
 use trireme_local::{choice, commands, sandbox};
+use trireme_machines::cli::Command as Bootstrap;
 use trireme_machines::commands::doctor;
 use trireme_machines::{bootstrap, daemon, foreground};
 use trireme_memory as _;
@@ -81,6 +82,9 @@ fn run(invocation: Invocation) -> anyhow::Result<ExitCode> {
         }
         Command::Doctor(options) => single_threaded()?.block_on(doctor(&options)),
         Command::Bootstrap(command) => {
+            if matches!(command, Bootstrap::Init(_) | Bootstrap::Join(_)) {
+                version::warn_of_quick_build();
+            }
             bootstrap::run(command, |name| Cluster::open(name)?.client()).map(|()| ExitCode::SUCCESS)
         }
         Command::Operations(command) => operations::run(command),

@@ -3,11 +3,21 @@
 use serde_json::json;
 use trireme_host::output::print_json;
 use trireme_local::cli::minikube::KUBERNETES;
-use trireme_machines::cli::Output;
+use trireme_machines::cli::{LOCAL_CLUSTER, Output};
 
 /// The release, followed by the time and the hash of the commit: `RELEASE+YYYYMMDDhhmmss.HASH`.
 pub const VERSION: &str = env!("TRIREME_BUILD_VERSION");
 const COMMIT: Option<&str> = option_env!("TRIREME_BUILD_COMMIT");
+/// Whether this is the build of `./x up` and of tests, most of which isn't optimised.
+const IS_QUICK: bool = option_env!("TRIREME_BUILD_QUICK").is_some();
+const QUICK: &str = "a quick build, which is several times slower than a package or `./x up --release`";
+
+/// Warns of a quick build on a real machine. The machines of a local cluster have one as a rule.
+pub fn warn_of_quick_build() {
+    if IS_QUICK && std::env::var_os(LOCAL_CLUSTER).is_none() {
+        eprintln!("warning: this is {QUICK}");
+    }
+}
 
 fn commit_time() -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_second(option_env!("TRIREME_BUILD_COMMIT_TIME")?.parse().ok()?).ok()
@@ -15,12 +25,18 @@ fn commit_time() -> Option<jiff::Timestamp> {
 
 pub fn print(output: Output) -> anyhow::Result<()> {
     match output {
-        Output::Text => println!("trireme {VERSION}\nKubernetes {KUBERNETES}"),
+        Output::Text => {
+            println!("trireme {VERSION}\nKubernetes {KUBERNETES}");
+            if IS_QUICK {
+                println!("This is {QUICK}.");
+            }
+        }
         Output::Json => print_json(&json!({
             "version": VERSION,
             "release": env!("CARGO_PKG_VERSION"),
             "commit": COMMIT,
             "commit_time": commit_time().map(|time| time.as_second()),
+            "build": if IS_QUICK { "quick" } else { "optimised" },
             "kubernetes": KUBERNETES,
         }))?,
     }

@@ -1,7 +1,7 @@
 //! `cargo xtask bench` and `scale` build and run the client in `chaos-tests/load`.
 
 use crate::platform::Platform;
-use crate::{package, rocksdb, shell};
+use crate::{package, rocksdb, shell, test};
 use std::path::Path;
 use std::process::Command;
 
@@ -17,9 +17,17 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let (binary, client) = match arguments {
         [] => {
             rocksdb::ensure(root)?;
-            shell::run(shell::cargo(root).args(["build", "--locked", "-p", "trireme", "-p", CLIENT]))?;
-            let built = shell::target_dir(root)?.join("debug");
-            (built.join("trireme"), built.join(CLIENT))
+            let binary = test::build_binary(root)?;
+            shell::run(shell::cargo(root).args([
+                "build",
+                "--locked",
+                "--workspace",
+                "--example=empty",
+                "--bin",
+                CLIENT,
+            ]))?;
+            let client = binary.with_file_name(CLIENT);
+            (binary, client)
         }
         ["--release"] => (release("trireme")?, release(CLIENT)?),
         _ => return shell::run(Command::new(release(CLIENT)?).arg("bench").args(arguments)),

@@ -1,7 +1,6 @@
 //! `cargo xtask fuzz`: runs the targets of `chaos-tests/fuzz` under libFuzzer, on the stable toolchain.
 
 use crate::shell;
-use anyhow::{Context as _, ensure};
 use std::path::Path;
 use std::process::Command;
 
@@ -17,23 +16,21 @@ const TARGETS: [&str; 9] = [
     "snapshot-files",
 ];
 
-/// Runs the targets that `arguments` name, or all, one after the other.
-/// Corpora and failing inputs stay in `target/fuzz`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// How long each target runs
+    #[arg(long, default_value_t = 600)]
+    seconds: u32,
+    /// The targets [default: all]
+    #[arg(value_name = "TARGET", value_parser = TARGETS, default_values = TARGETS, hide_default_value = true)]
+    targets: Vec<String>,
+}
+
+/// Runs the targets one after the other. Corpora and failing inputs stay in `target/fuzz`.
 ///
 /// # Errors
-/// When an argument is unknown, or an input makes a target crash, hang or use more than 2 GiB.
-pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    let (seconds, named) = match arguments {
-        ["--seconds", seconds, rest @ ..] => (seconds.parse().context("`--seconds` needs a number")?, rest),
-        rest => (600_u32, rest),
-    };
-    for name in named {
-        ensure!(
-            TARGETS.contains(name),
-            "no target `{name}`; targets: {}",
-            TARGETS.join(" ")
-        );
-    }
+/// When an input makes a target crash, hang or use more than 2 GiB.
+pub fn run(root: &Path, Options { seconds, targets }: &Options) -> anyhow::Result<()> {
     let mut build = shell::cargo(root);
     build.args(["build", "--locked", "-p", "chaos-fuzz", "--features", "libfuzzer"]);
     shell::run(build.env(
@@ -41,7 +38,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         root.join("chaos-tests/fuzz/instrument"),
     ))?;
     let built = shell::target_dir(root)?;
-    for name in if named.is_empty() { &TARGETS[..] } else { named } {
+    for name in targets {
         let corpus = built.join("fuzz").join(name);
         std::fs::create_dir_all(&corpus)?;
         let mut fuzzer = Command::new(built.join("debug/fuzz"));

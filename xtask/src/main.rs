@@ -24,6 +24,7 @@ mod setup;
 mod shell;
 mod sweep;
 mod tables;
+mod task;
 mod test;
 mod tiers;
 mod tools;
@@ -32,52 +33,14 @@ mod verify;
 mod vm;
 mod workflows;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
+use clap::Parser as _;
 use std::path::Path;
 use std::process::ExitCode;
+use task::{PassedOn, Task};
 
-const TASKS: &str = "\
-tasks:
-  up [ARGS]        install missing packages, build and install the release binary, and run `trireme up ARGS`
-  setup            install the Debian packages that building, running and testing need
-  rocksdb          build the RocksDB library once, outside the target folder
-  verify [STEP...] run the tiers `portable`, `lints`, `system` and `extended`, or some tiers or steps; needs root or sudo
-  advisories       check the crates against the RustSec database; needs the network
-  manual           build the manual's site in target/manual/site, and check its links; needs micromamba
-  workflows        check .github/workflows with actionlint; needs micromamba
-  test [TEST...]   run the portable tests, which need only a compiler
-  test --quick     run the unit tests of all crates
-  test --system [TEST...]  run the tests that need root or foreign programs, in namespaces of their own
-  test --long [TEST...]  the same for those that are too long for `verify`
-  prove            inject every known bug into the simulations, which must find it
-  sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
-  scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
-                   [--servers 1|3] [--nodes 1000[,N...]] [--pods N, or 30 for each node] [--services 50] [--rate 20]
-                   [--seconds 300] [--losses true|false] [--eviction-rate 1] [--patience 1800] [--profile scale] [--results FILE]
-  floods --binary FILE [--seconds 600] [--jobs N] [KIND...]  flood a small server from one namespace; needs root
-  fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
-  vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers] [--debian-13 | --minimums]; needs root
-  addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
-  verdicts [TEST...]  check that chaos tests fail what is broken on purpose, and pass its repaired twin; needs root
-  bucket           destroy a cluster, and restore it from a real S3 server; needs root
-  apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
-  nodediff --binary FILE  compare the node agent with a kubelet; --help lists the options; needs root
-  matrix --binary FILE  compare applications' outages with those on Kubernetes; --help lists the options; needs root
-  e2e conformance|beyond-conformance|slow-and-storage|csi-mock --binary FILE  run upstream's end-to-end tests;
-                   --help lists the options; needs root
-  fix              format the code and apply the suggestions of lints
-  bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
-  bench store|api|scheduler|cluster|footprint --binary FILE  compare a build with etcd, Kubernetes or another build;
-                   --help lists the options; needs root
-  bench instructions --binary FILE  hold the API server to its budgets of instructions; needs root and valgrind
-  tables           generate the tables of the README and the manual from docs/results
-  package          build a Debian package, an rpm, an archive with an installer, a bill of materials and a container image;
-                   [--debug] [--no-image] [--target TARGET]
-  release VERSION  make all files of a release in target/dist/VERSION, and publish nothing; see RELEASING.md
-  image --binary FILE  make only the container image; [--check docker|podman] also tests a cluster in it
-  gen-proto        write generated files from upstream's source; see --help
-  gen-kubeschema   the same for the schemas
-  gen-openapi      the same from upstream's server";
+const GENERATORS: &[&str] = &["-p", "generators"];
+const COMPARISONS: &[&str] = &["-p", "chaos-compat"];
 
 fn main() -> ExitCode {
     let Err(error) = run() else {
@@ -89,58 +52,61 @@ fn main() -> ExitCode {
 }
 
 fn run() -> anyhow::Result<()> {
-    let args: Vec<String> = std::env::args().skip(1).collect();
+    let task = Task::parse();
     // Read the variable at run time, because several checkouts can share a target directory.
     let here = std::env::var_os("CARGO_MANIFEST_DIR").context("to be run as `cargo xtask`")?;
     let root = Path::new(&here)
         .parent()
         .context("failed to find the workspace")?;
-    match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        // The check of the tiers knows the tasks from the help.
-        [task, ..] if !TASKS.contains(&format!("\n  {task} ")) => bail!("unknown task {task:?}\n{TASKS}"),
-        ["up", rest @ ..] => up::run(root, rest),
-        ["setup"] => setup::everything(),
-        ["rocksdb"] => rocksdb::ensure(root),
-        ["verify", "--step", name] => verify::step(root, name),
-        ["verify", rest @ ..] => verify::run(root, rest),
-        ["test", "--quick"] => test::quick(root),
-        ["test", "--long", names @ ..] => test::system::long(root, names),
-        ["test", "--system", names @ ..] => test::system::named(root, names),
-        ["test", names @ ..] if !names.iter().any(|name| name.starts_with('-')) => {
-            shell::step("portable", || test::portable::run(root, names))
+    match task {
+        Task::Up { release, arguments } => up::run(root, release, &arguments),
+        Task::Setup => setup::everything(),
+        Task::Rocksdb => rocksdb::ensure(root),
+        Task::Verify { step: Some(name), .. } => verify::step(root, &name),
+        Task::Verify { only, .. } => verify::run(root, &words(&only)),
+        Task::Test(tests) if tests.quick => test::quick(root),
+        Task::Test(tests) if tests.long => test::system::long(root, &words(&tests.names)),
+        Task::Test(tests) if tests.system => test::system::named(root, &words(&tests.names)),
+        Task::Test(tests) => shell::step("portable", || test::portable::run(root, &words(&tests.names))),
+        Task::Prove => test::prove(root),
+        Task::Sweep { seed } => sweep::run(root, &seed.to_string()),
+        Task::Scale(passed) => bench::scale(root, &words(&passed.arguments)),
+        Task::Floods(passed) => run_crate(root, &["-p", "chaos-load"], "floods", &passed),
+        Task::Fuzz(options) => fuzz::run(root, &options),
+        Task::Vm(options) => vm::run(root, &options),
+        Task::Addons { binary } => test::system::addons(root, binary.as_deref()),
+        Task::Verdicts { names } => test::system::verdicts(root, &words(&names)),
+        Task::Bucket => test::system::bucket(root),
+        Task::Bench(passed) => bench::run(root, &words(&passed.arguments)),
+        Task::Tables => tables::run(root),
+        Task::Package(options) => package::run(root, &options),
+        Task::Image { binary, check } => package::image::run(root, &binary, check.as_deref()),
+        Task::Release { version } => release::run(root, &version),
+        Task::Workflows => workflows::check(root),
+        Task::Manual => manual::build(root).map(drop),
+        Task::Advisories => deny::advisories(root),
+        Task::Fix => verify::fix(root),
+        Task::GenProto(passed) => run_crate(root, GENERATORS, "gen-proto", &passed),
+        Task::GenKubeschema(passed) => run_crate(root, GENERATORS, "gen-kubeschema", &passed),
+        Task::GenOpenapi(passed) => run_crate(root, GENERATORS, "gen-openapi", &passed),
+        Task::GenDefinitions(passed) => {
+            let with_types = [GENERATORS, &["--features", "definitions"]].concat();
+            run_crate(root, &with_types, "gen-definitions", &passed)
         }
-        ["prove"] => test::prove(root),
-        ["sweep"] => sweep::run(root, "1"),
-        ["sweep", "--seed", seed] => sweep::run(root, seed),
-        ["scale", rest @ ..] => bench::scale(root, rest),
-        all @ ["floods", ..] => run_crate(root, "chaos-load", all),
-        ["fuzz", rest @ ..] => fuzz::run(root, rest),
-        ["vm", rest @ ..] => vm::run(root, rest),
-        ["addons"] => test::system::addons(root, None),
-        ["addons", "--binary", file] => test::system::addons(root, Some(file)),
-        ["verdicts", names @ ..] => test::system::verdicts(root, names),
-        ["bucket"] => test::system::bucket(root),
-        ["bench", rest @ ..] => bench::run(root, rest),
-        ["tables"] => tables::run(root),
-        ["package", options @ ..] => package::run(root, options),
-        ["image", options @ ..] => package::image::run(root, options),
-        ["release", version] => release::run(root, version),
-        ["workflows"] => workflows::check(root),
-        ["manual"] => manual::build(root).map(drop),
-        ["advisories"] => deny::advisories(root),
-        ["fix"] => verify::fix(root),
-        all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
-        all @ ["apidiff" | "nodediff" | "matrix" | "e2e", ..] => run_crate(root, "chaos-compat", all),
-        [] => bail!("no task given\n{TASKS}"),
-        other => bail!("unknown task {other:?}\n{TASKS}"),
+        Task::Apidiff(passed) => run_crate(root, COMPARISONS, "apidiff", &passed),
+        Task::Nodediff(passed) => run_crate(root, COMPARISONS, "nodediff", &passed),
+        Task::Matrix(passed) => run_crate(root, COMPARISONS, "matrix", &passed),
+        Task::E2e(passed) => run_crate(root, COMPARISONS, "e2e", &passed),
     }
 }
 
+fn words(arguments: &[String]) -> Vec<&str> {
+    arguments.iter().map(String::as_str).collect()
+}
+
 /// Runs a task that is a crate of its own, so that xtask stays quick to build.
-fn run_crate(root: &Path, name: &str, args: &[&str]) -> anyhow::Result<()> {
-    shell::run(
-        shell::cargo(root)
-            .args(["run", "--locked", "-p", name, "--"])
-            .args(args),
-    )
+fn run_crate(root: &Path, package: &[&str], task: &str, passed: &PassedOn) -> anyhow::Result<()> {
+    let mut cargo = shell::cargo(root);
+    cargo.args(["run", "--locked"]).args(package);
+    shell::run(cargo.args(["--", task]).args(&passed.arguments))
 }

@@ -21,7 +21,7 @@ pub use linkage::elf_files;
 
 use crate::platform::Platform;
 use crate::{bill_of_materials, setup, shell};
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -44,20 +44,31 @@ struct Release {
     directory: PathBuf,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Pack a build without optimisation, to try the packaging
+    #[arg(long)]
+    debug: bool,
+    /// Leave the container image out
+    #[arg(long)]
+    no_image: bool,
+    /// Rust's name of the machine [default: this one]
+    #[arg(long, value_parser = Platform::from_target)]
+    target: Option<Platform>,
+}
+
 /// Builds and packs the binary.
 ///
 /// # Errors
-/// On an unknown option or when a step fails.
-pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
-    let (without_image, options): (Vec<&str>, Vec<&str>) =
-        options.iter().partition(|option| **option == "--no-image");
-    let (is_release, platform) = parse(&options)?;
+/// When a step fails.
+pub fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+    let platform = options.target.map_or_else(Platform::native, Ok)?;
     setup::packages()?;
     platform.check_tools(root)?;
-    let binary = build(root, is_release, platform)?;
+    let binary = build(root, !options.debug, platform)?;
     let directory = empty_directory(root)?;
     pack_into(root, binary.clone(), platform, &directory)?;
-    if without_image.is_empty() {
+    if !options.no_image {
         add_image(root, &binary, platform, &directory).context("`--no-image` leaves the image out")?;
     }
     Ok(())
@@ -122,25 +133,6 @@ pub fn pack_into(root: &Path, binary: PathBuf, platform: Platform, directory: &P
     Ok(())
 }
 
-/// Parses the options. Returns whether to make a release build (the default, unless `--debug` is
-/// given), and the platform.
-fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
-    let mut is_release = true;
-    let mut platform = None;
-    let mut options = options.iter();
-    while let Some(option) = options.next() {
-        match *option {
-            "--debug" => is_release = false,
-            "--target" => {
-                let target = options.next().context("`--target` needs a value")?;
-                platform = Some(Platform::from_target(target)?);
-            }
-            other => bail!("unknown option `{other}`; options: --debug, --target TARGET, --no-image"),
-        }
-    }
-    Ok((is_release, platform.map_or_else(Platform::native, Ok)?))
-}
-
 impl Release {
     fn new(binary: PathBuf, platform: Platform, directory: &Path) -> anyhow::Result<Self> {
         linkage::check(&binary, platform, &[])?;
@@ -182,29 +174,4 @@ fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
     Ok(time
         .context("the program names no commit; set SOURCE_DATE_EPOCH")?
         .to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse;
-    use crate::platform::Platform;
-
-    #[test]
-    fn options_choose_the_build_and_the_machine() {
-        let native = Platform::native().expect("known");
-        assert_eq!(parse(&[]).expect("valid"), (true, native));
-        let arm = "aarch64-unknown-linux-gnu";
-        assert_eq!(
-            parse(&["--target", arm, "--debug"]).expect("valid"),
-            (false, Platform::from_target(arm).expect("known"))
-        );
-        for (options, reason) in [
-            (&["--target"][..], "needs a value"),
-            (&["--target", "arm"], "`arm`"),
-            (&["--fast"], "`--fast`"),
-        ] {
-            let error = parse(options).expect_err("invalid").to_string();
-            assert!(error.contains(reason), "{error}");
-        }
-    }
 }

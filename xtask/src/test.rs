@@ -34,6 +34,18 @@ pub fn build(root: &Path) -> anyhow::Result<()> {
     ]))
 }
 
+/// Builds only the binary, from the same libraries as the tests, and returns its path.
+///
+/// # Errors
+/// When the build fails.
+pub fn build_binary(root: &Path) -> anyhow::Result<PathBuf> {
+    // Cargo compiles a library again for each set of features. It unites those of the whole workspace, and
+    // adds those of tests only if a test or an example is built too.
+    let targets = ["--workspace", "--bin=trireme", "--example=empty"];
+    shell::run(cargo(root).args(["build", "--locked"]).args(targets))?;
+    Ok(shell::target_dir(root)?.join("debug/trireme"))
+}
+
 /// Runs the system tier's tests in simulated time.
 ///
 /// # Errors

@@ -47,6 +47,7 @@ const CHORES: &[&str] = &[
     "gen-proto",
     "gen-kubeschema",
     "gen-openapi",
+    "gen-definitions",
 ];
 
 /// Tests that run together.

@@ -1,19 +1,20 @@
-//! `cargo xtask up`: installs packages, builds and installs the release binary, and runs `trireme up`.
+//! `cargo xtask up`: installs packages, builds and installs the binary, and runs `trireme up`.
 //! It builds as the user, and does the rest through sudo.
 
 use crate::platform::Platform;
 use crate::privilege::Privilege;
-use crate::{package, rocksdb, setup, shell};
+use crate::{package, rocksdb, setup, shell, test};
 use std::path::Path;
 
 /// Where the binary is installed, so that `trireme` is on the PATH afterwards.
 const INSTALLED: &str = "/usr/local/bin/trireme";
 
-/// Runs all steps, and passes `args` to `trireme up`.
+/// Runs all steps, and passes `args` to `trireme up`. The build is the quick one that tests use too, or with
+/// `is_release` the optimised one of packages.
 ///
 /// # Errors
 /// When a step fails; the error names the step.
-pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
+pub fn run(root: &Path, is_release: bool, args: &[String]) -> anyhow::Result<()> {
     // Find out now, and not after the build.
     let privilege = Privilege::find()?;
     let platform = Platform::native()?;
@@ -28,7 +29,13 @@ pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
         package::bundle::install(privilege)
     })?;
     shell::step("2/4 RocksDB", || rocksdb::ensure(root))?;
-    let built = shell::step("3/4 Trireme", || package::build(root, true, platform))?;
+    let built = shell::step("3/4 Trireme", || {
+        if is_release {
+            package::build(root, true, platform)
+        } else {
+            test::build_binary(root)
+        }
+    })?;
     shell::step("4/4 install", || {
         let stripped = built.with_extension("stripped");
         package::strip(&built, &stripped, platform)?;

@@ -8,7 +8,7 @@ mod libraries;
 
 use crate::platform::Platform;
 use crate::{package, setup, shell};
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use image::Debian;
 use std::path::{Path, PathBuf};
 
@@ -29,32 +29,53 @@ const TESTS: [&str; 10] = [
 /// Debian's kernel.
 const NEED_A_KERNEL: [&str; 2] = ["faults", "settings"];
 
-/// The command line.
-#[derive(Debug, Default, PartialEq)]
-struct Options<'a> {
-    /// The program to pack, instead of a release build.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The program to pack [default: an optimised build]
+    #[arg(long, value_name = "FILE", value_parser = existing_file)]
     binary: Option<PathBuf>,
-    /// The program of the release from which the scenario `upgrade` starts.
+    /// The program of the release from which the scenario `upgrade` starts
+    #[arg(long, value_name = "FILE", value_parser = existing_file)]
     previous: Option<PathBuf>,
+    /// Use system containers instead of virtual machines
+    #[arg(long)]
     containers: bool,
-    debian: Debian,
-    scenarios: Vec<&'a str>,
+    /// Use Debian 13 instead of 12
+    #[arg(long)]
+    debian_13: bool,
+    /// Use the oldest supported kernel and libraries
+    #[arg(long, conflicts_with_all = ["containers", "debian_13"])]
+    minimums: bool,
+    /// The scenarios [default: all that the kind of machine can run]
+    #[arg(value_name = "SCENARIO", value_parser = TESTS.map(scenario))]
+    scenarios: Vec<String>,
 }
 
-/// Runs the named scenarios, or all that the kind of machine can run.
+fn existing_file(path: &str) -> std::io::Result<PathBuf> {
+    std::fs::canonicalize(path)
+}
+
+/// Runs the scenarios.
 ///
 /// # Errors
-/// On an invalid option, when a machine can't be created, or when a step fails.
-pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    let options = parse(arguments)?;
+/// When the options don't fit a scenario, a machine can't be created, or a step fails.
+pub fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+    let scenarios = options.scenarios()?;
+    let debian = if options.minimums {
+        Debian::Minimums
+    } else if options.debian_13 {
+        Debian::Trixie
+    } else {
+        Debian::default()
+    };
     setup::virtual_machines(!options.containers)?;
-    let image = image::Image::cached(options.debian)?;
+    let image = image::Image::cached(debian)?;
     let platform = Platform::native()?;
-    let binary = match options.binary {
+    let binary = match options.binary.clone() {
         Some(binary) => binary,
         None => package::build(root, true, platform)?,
     };
-    if options.debian == Debian::Minimums {
+    if debian == Debian::Minimums {
         shell::step("load the programs with the oldest libraries", || {
             libraries::check(&binary, platform)
         })?;
@@ -68,23 +89,24 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
             "--nocapture",
             "--test-threads=1",
         ])
-        .args(
-            TESTS
-                .iter()
-                .filter(|test| options.scenarios.contains(&scenario(test))),
-        )
+        .args(TESTS.iter().filter(|test| scenarios.contains(&scenario(test))))
         .env("TRIREME_VM_IMAGE", std::path::absolute(image.0)?)
         .env(
             "TRIREME_VM_PACKAGE",
             package::debian_only(root, binary, platform)?,
         )
         .env("TRIREME_VM_DIRECTORY", shell::target_dir(root)?.join("vm"))
-        .envs(options.previous.map(|file| ("TRIREME_VM_PREVIOUS", file)))
+        .envs(
+            options
+                .previous
+                .as_ref()
+                .map(|file| ("TRIREME_VM_PREVIOUS", file)),
+        )
         .envs(options.containers.then_some(("TRIREME_VM_CONTAINERS", "1")));
-    if options.scenarios.contains(&"bucket") {
+    if scenarios.contains(&"bucket") {
         test.env("TRIREME_S3_SERVER", crate::tools::s3_server()?);
     }
-    if options.scenarios.contains(&"kubeadm") {
+    if scenarios.contains(&"kubeadm") {
         test.env("TRIREME_VM_KUBEADM", kubeadm::programs()?);
     }
     shell::run(&mut test)
@@ -94,49 +116,38 @@ fn scenario(test: &str) -> &str {
     test.rsplit_once("::").map_or(test, |(_, name)| name)
 }
 
-fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
-    let known = TESTS.map(scenario);
-    let mut options = Options::default();
-    let mut arguments = arguments.iter().copied();
-    while let Some(argument) = arguments.next() {
-        let mut file = || {
-            let file = arguments
-                .next()
-                .with_context(|| format!("`{argument}` needs a file"))?;
-            std::fs::canonicalize(file).with_context(|| format!("failed to find {file}"))
-        };
-        match argument {
-            "--binary" => options.binary = Some(file()?),
-            "--previous" => options.previous = Some(file()?),
-            "--debian-13" => options.debian = Debian::Trixie,
-            "--minimums" => options.debian = Debian::Minimums,
-            "--containers" => options.containers = true,
-            name if known.contains(&name) => options.scenarios.push(name),
-            other => bail!(
-                "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE, --containers, --debian-13, --minimums; scenarios: {}",
-                known.join(" ")
-            ),
+impl Options {
+    /// Returns the named scenarios, or all that the kind of machine can run.
+    fn scenarios(&self) -> anyhow::Result<Vec<&str>> {
+        let can_run = |name: &&str| !(self.containers && NEED_A_KERNEL.contains(name));
+        let mut scenarios: Vec<&str> = self.scenarios.iter().map(String::as_str).collect();
+        if let Some(name) = scenarios.iter().find(|name| !can_run(name)) {
+            bail!(
+                "the scenario `{name}` needs a kernel and a clock of its own; run it without `--containers`"
+            );
         }
+        if scenarios.is_empty() {
+            scenarios = TESTS.map(scenario).into_iter().filter(can_run).collect();
+        }
+        if scenarios.contains(&"upgrade") && self.previous.is_none() {
+            bail!("the scenario `upgrade` needs `--previous FILE`, the program of the previous release");
+        }
+        Ok(scenarios)
     }
-    if options.containers && options.debian == Debian::Minimums {
-        bail!("`--minimums` needs a kernel of its own; run it without `--containers`");
-    }
-    let can_run = |name: &str| !(options.containers && NEED_A_KERNEL.contains(&name));
-    if let Some(name) = options.scenarios.iter().find(|name| !can_run(name)) {
-        bail!("the scenario `{name}` needs a kernel and a clock of its own; run it without `--containers`");
-    }
-    if options.scenarios.is_empty() {
-        options.scenarios = known.into_iter().filter(|name| can_run(name)).collect();
-    }
-    if options.scenarios.contains(&"upgrade") && options.previous.is_none() {
-        bail!("the scenario `upgrade` needs `--previous FILE`, the program of an earlier release");
-    }
-    Ok(options)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Path, TESTS, parse};
+    use super::{Path, TESTS};
+    use crate::Task;
+    use clap::Parser as _;
+
+    fn scenarios(arguments: &[&str]) -> anyhow::Result<String> {
+        let Task::Vm(options) = Task::try_parse_from([&["xtask", "vm"], arguments].concat())? else {
+            panic!("another task");
+        };
+        Ok(options.scenarios()?.join(" "))
+    }
 
     /// A filter that matches no test would pass.
     #[test]
@@ -157,40 +168,27 @@ mod tests {
     fn invalid_options_are_reported_before_anything_is_built() {
         for (arguments, reason) in [
             (&[][..], "needs `--previous FILE`"),
-            (&["readme", "--binary"], "needs a file"),
+            (&["readme", "--binary"], "a value is required"),
             (&["readme", "--binary", "/no/such/file"], "/no/such/file"),
-            (&["reedme"], "`reedme`"),
-            (
-                &["readme", "--minimums", "--containers"],
-                "`--minimums` needs a kernel",
-            ),
+            (&["reedme"], "'reedme'"),
+            (&["readme", "--minimums", "--containers"], "cannot be used with"),
             (&["faults", "--containers"], "`faults` needs a kernel"),
             (
                 &["--containers", "readme", "settings"],
                 "`settings` needs a kernel",
             ),
         ] {
-            let error = parse(arguments).expect_err("invalid").to_string();
+            let error = scenarios(arguments).expect_err("invalid").to_string();
             assert!(error.contains(reason), "{error}");
         }
-        assert_eq!(parse(&["readme"]).expect("valid").scenarios, ["readme"]);
+        assert_eq!(scenarios(&["readme"]).expect("valid"), "readme");
     }
 
     #[test]
     fn containers_run_by_default_what_they_can() {
-        let options = parse(&["--containers", "--previous", "/"]).expect("valid");
         assert_eq!(
-            options.scenarios,
-            [
-                "readme",
-                "operations",
-                "maintenance",
-                "declared",
-                "bucket",
-                "kubeadm",
-                "store",
-                "upgrade"
-            ]
+            scenarios(&["--containers", "--previous", "/"]).expect("valid"),
+            "readme operations maintenance declared bucket kubeadm store upgrade"
         );
     }
 }

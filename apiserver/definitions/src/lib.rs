@@ -1,7 +1,7 @@
 //! The OpenAPI v3 definitions of built-in types, with the shapes and descriptions of `k8s-openapi`.
 //!
-//! That crate builds each definition with code, which takes megabytes.
-//! So the build script runs that code, and the binary has only its compressed results.
+//! That crate builds each definition with code, which takes megabytes and is slow to compile.
+//! So `cargo xtask gen-definitions` runs that code, and the binary has only its compressed results.
 
 use jsontree::{Map, Value};
 

@@ -2,6 +2,8 @@
 
 mod constraints;
 mod contracts;
+#[cfg(feature = "definitions")]
+mod definitions;
 mod discovery;
 mod protobuf;
 mod schema;
@@ -54,6 +56,10 @@ enum Task {
         /// Instead, a directory with its saved OpenAPI v3 documents
         documents: Option<PathBuf>,
     },
+    /// Write the OpenAPI definitions of built-in types
+    #[cfg(feature = "definitions")]
+    #[command(name = "gen-definitions")]
+    Definitions,
 }
 
 fn main() -> anyhow::Result<()> {
@@ -79,6 +85,11 @@ fn main() -> anyhow::Result<()> {
 fn generate(options: &Options) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let mut files = Vec::new();
     match &options.task {
+        #[cfg(feature = "definitions")]
+        Task::Definitions => files.push((
+            "apiserver/definitions/definitions.txt".into(),
+            definitions::table(),
+        )),
         Task::Proto { etcd, kubernetes } => {
             if let Some(source) = etcd {
                 for package in contracts::ETCD_PACKAGES {

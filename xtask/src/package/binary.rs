@@ -1,4 +1,4 @@
-//! Builds the binary as it is shipped. `up` and the benchmarks use the same build.
+//! Builds the binary as it is shipped. `up --release` and the benchmarks use the same build.
 
 use crate::paths::Paths;
 use crate::platform::Platform;

@@ -24,16 +24,11 @@ const SYSTEM: [&str; 6] = [
 const MEDIA: &str = "application/vnd.oci.image";
 const CHECK: &str = "deploy/packaging/enclosed.sh";
 
-/// Makes the image of a given binary. With `--check ENGINE`, also loads it and tests a cluster in it.
+/// Makes the image of a given binary. With an `engine`, also loads it and tests a cluster in it.
 ///
 /// # Errors
-/// On an unknown option or when a step fails.
-pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
-    let (binary, engine) = match options {
-        ["--binary", binary] => (Path::new(binary), None),
-        ["--binary", binary, "--check", engine @ ("docker" | "podman")] => (Path::new(binary), Some(engine)),
-        _ => bail!("usage: cargo xtask image --binary FILE [--check docker|podman]"),
-    };
+/// When a step fails.
+pub fn run(root: &Path, binary: &Path, engine: Option<&str>) -> anyhow::Result<()> {
     let binary = std::path::absolute(binary)?;
     let directory = shell::target_dir(root)?.join("image");
     let archive = directory.join(make(root, &binary, Platform::native()?, &directory)?);

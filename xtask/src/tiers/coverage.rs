@@ -3,18 +3,13 @@
 use super::{CHORES, RULES, Rule, TIERS, Workspace};
 use crate::shell;
 use anyhow::{Context as _, ensure};
+use clap::CommandFactory as _;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 /// Crates that take long to compile, or that such crates use.
-const SHARED_WITH_BUILD_SCRIPTS: [&str; 5] = [
-    "k8s-openapi",
-    "jiff",
-    "regex-automata",
-    "serde_core",
-    "serde_json",
-];
+const SHARED_WITH_BUILD_SCRIPTS: [&str; 1] = ["regex-automata"];
 
 /// # Errors
 /// When something would never run, or the system tier couldn't reuse the build of the portable one.
@@ -23,7 +18,9 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(root.join(".github/workflows")).context("failed to list the workflows")? {
         workflows += &fs::read_to_string(entry?.path())?;
     }
-    let mut gaps = gaps(crate::TASKS, &workflows);
+    let program = crate::Task::command();
+    let tasks: Vec<&str> = program.get_subcommands().map(clap::Command::get_name).collect();
+    let mut gaps = gaps(&tasks, &workflows);
     let workspace = Workspace::read(root)?;
     // Only a rule for all of a program's tests matches the empty name.
     for program in workspace
@@ -65,7 +62,7 @@ fn features(root: &Path, packages: &[&str]) -> anyhow::Result<BTreeSet<String>> 
     Ok(text.lines().map(|line| line.replace(" (*)", "")).collect())
 }
 
-fn gaps(help: &str, workflows: &str) -> Vec<String> {
+fn gaps(tasks: &[&str], workflows: &str) -> Vec<String> {
     let mut gaps = Vec::new();
     let mut known = CHORES.to_vec();
     for (tier, commands) in TIERS {
@@ -77,11 +74,12 @@ fn gaps(help: &str, workflows: &str) -> Vec<String> {
             }
         }
     }
-    let tasks = help
-        .lines()
-        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    for task in tasks.chain(RULES.iter().map(|Rule(suite, ..)| suite.command())) {
-        if !task.is_empty() && !known.contains(&task) {
+    for task in tasks
+        .iter()
+        .copied()
+        .chain(RULES.iter().map(|Rule(suite, ..)| suite.command()))
+    {
+        if !known.contains(&task) {
             gaps.push(format!("the task `{task}` is in no tier"));
         }
     }
@@ -106,9 +104,11 @@ mod tests {
         let all = commands.fold(String::new(), |text, command| {
             text + "- run: cargo xtask " + command + "\n"
         });
-        let help = "tasks:\n  up  starts\n      more\n  new  checks";
-        assert_eq!(gaps(help, &all), ["the task `new` is in no tier"]);
+        assert_eq!(gaps(&["up", "new"], &all), ["the task `new` is in no tier"]);
         let fewer = all.replace("- run: cargo xtask test\n", "# cargo xtask test\n");
-        assert_eq!(gaps("", &fewer), ["no workflow runs `test` of the tier portable"]);
+        assert_eq!(
+            gaps(&[], &fewer),
+            ["no workflow runs `test` of the tier portable"]
+        );
     }
 }
