@@ -64,7 +64,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubekinds", &[]),
     ("kubeview", &["jsontree", "kubeschema"]),
     ("quantity", &["jsontree"]),
-    ("kuberules", &["quantity"]),
+    ("kuberules", &["kubekinds", "quantity"]),
     ("apiserver-definitions", &["jsontree"]),
     ("api-faults", &[]),
     ("delta", &[]),

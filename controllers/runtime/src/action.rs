@@ -118,7 +118,7 @@ impl Body {
     fn for_creation<K: Object>(object: &K) -> Self {
         let mut whole = object.clone();
         crate::packing::unpack(&mut whole);
-        let mut value = serde_json::to_value(&whole).expect("API types have string keys only");
+        let mut value = whole.to_value();
         let resource = ResourceType::for_kind::<K>();
         value["apiVersion"] = Value::String(resource.api_version());
         value["kind"] = Value::String(resource.kind.clone());

@@ -5,6 +5,7 @@
 //! missing, so that plans never fail because of them.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kubeclient::{Decode, Encode};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
@@ -16,6 +17,8 @@ pub trait Object:
     + PartialEq
     + Serialize
     + DeserializeOwned
+    + Decode
+    + Encode
     + Send
     + Sync
     + 'static
@@ -29,6 +32,8 @@ impl<T> Object for T where
         + PartialEq
         + Serialize
         + DeserializeOwned
+        + Decode
+        + Encode
         + Send
         + Sync
         + 'static

@@ -12,8 +12,8 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodSpec, PodTemplateSpec
 use k8s_openapi::api::resource::v1::{ResourceClaimTemplate, ResourceClaimTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
+use kubeclient::Decode;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::any::Any;
 use std::borrow::Cow;
@@ -23,7 +23,7 @@ use std::borrow::Cow;
 const PACKED: &str = "trireme: packed";
 
 /// A part of an object from which other objects are made.
-pub trait Template: Clone + Serialize + DeserializeOwned {
+pub trait Template: Clone + Serialize + Decode {
     /// What the cache keeps: the template as `json`, and the fields that may be read directly.
     fn outline(&self, json: String) -> Self;
     /// The text, if this is an outline.
@@ -33,7 +33,7 @@ pub trait Template: Clone + Serialize + DeserializeOwned {
 /// The complete template.
 pub fn unpacked<T: Template>(template: &T) -> Cow<'_, T> {
     match template.json() {
-        Some(json) => Cow::Owned(serde_json::from_str(json).expect("`pack` encoded a value of this type")),
+        Some(json) => Cow::Owned(T::from_json(json).expect("`pack` encoded a value of this type")),
         None => Cow::Borrowed(template),
     }
 }

@@ -77,7 +77,7 @@ pub fn with_containers(pod: &Pod) -> Cow<'_, Pod> {
     let mut pod = pod.clone();
     let spec = pod.spec.get_or_insert_default();
     (spec.containers, spec.init_containers) =
-        serde_json::from_str(packed).expect("only `trim_pod` sets this annotation");
+        kubeclient::Decode::from_json(packed).expect("only `trim_pod` sets this annotation");
     Cow::Owned(pod)
 }
 

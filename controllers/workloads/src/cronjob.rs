@@ -72,8 +72,11 @@ impl Controller for CronJobController {
                 if let Some(name) = name.and_then(|name| valid_name(name).ok()) {
                     // The cache may be stale, so ask the API server before concluding that an
                     // active Job no longer exists.
-                    let api = Api::<Job>::namespaced(context.client.clone(), &key.namespace);
-                    let live = api.get_opt(name).await?;
+                    let api = Api::<kubeclient::Precompiled<Job>>::namespaced(
+                        context.client.clone(),
+                        &key.namespace,
+                    );
+                    let live = api.get_opt(name).await?.map(|job| job.0);
                     jobs.extend(live.filter(|job| job.metadata.uid == reference.uid).map(Arc::new));
                 }
             }

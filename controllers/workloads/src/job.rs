@@ -92,8 +92,9 @@ impl JobController {
         // The pod of a Job that another controller manages may reach the caches before its Job.
         let live = match valid_name(&job.name) {
             Ok(name) if !name.is_empty() && !pods.is_empty() => {
-                let api = Api::<Job>::namespaced(context.client.clone(), &job.namespace);
-                api.get_opt(name).await?
+                let api =
+                    Api::<kubeclient::Precompiled<Job>>::namespaced(context.client.clone(), &job.namespace);
+                api.get_opt(name).await?.map(|job| job.0)
             }
             _ => None,
         };

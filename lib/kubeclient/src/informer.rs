@@ -26,11 +26,12 @@ pub use table::ObjectKey;
 use crate::degraded::Degraded;
 use kind::{Converting, Kind};
 use kube::Api;
+use kube::core::{DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher;
+use kubekinds::Decode;
 use namespaces::Narrowing;
 use progress::Progress;
 use reflector::Reflector;
-use serde::de::DeserializeOwned;
 use source::Source;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ impl<K> Clone for Informer<K> {
 
 impl<K> Informer<K>
 where
-    K: kube::Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+    K: kube::Resource + Clone + Decode + Debug + Send + Sync + 'static,
 {
     /// Starts an informer for the objects that `api` and the selectors of `config` select.
     /// Must be called inside a tokio runtime.
@@ -87,6 +88,22 @@ where
     }
 }
 
+impl Informer<PartialObjectMeta<DynamicObject>> {
+    /// Like [`Informer::all_with`], for the metadata of any resource.
+    pub fn metadata(
+        api: Api<PartialObjectMeta<DynamicObject>>,
+        env: &Env,
+        trim: fn(&mut PartialObjectMeta<DynamicObject>),
+    ) -> Self {
+        let source = Source::new(api, watcher::Config::default(), Delivery::default());
+        let trimmed = move |mut object| {
+            trim(&mut object);
+            object
+        };
+        Self::start(source, |json| serde_json::from_str(json), env, trimmed)
+    }
+}
+
 impl<K: Send + Sync + 'static> Informer<K> {
     /// Starts an informer that stores what `convert` makes of each selected object, under that object's key.
     /// If `convert` panics, the informer lists again.
@@ -97,7 +114,7 @@ impl<K: Send + Sync + 'static> Informer<K> {
         convert: impl Fn(R) -> K + Send + Sync + 'static,
     ) -> Self
     where
-        R: kube::Resource + DeserializeOwned + Send + 'static,
+        R: kube::Resource + Decode + Send + 'static,
     {
         Self::with_delivery(api, config, Delivery::default(), env, convert)
     }
@@ -111,11 +128,20 @@ impl<K: Send + Sync + 'static> Informer<K> {
         convert: impl Fn(R) -> K + Send + Sync + 'static,
     ) -> Self
     where
-        R: kube::Resource + DeserializeOwned + Send + 'static,
+        R: kube::Resource + Decode + Send + 'static,
     {
-        let source = Source::new(api, config, delivery);
+        Self::start(Source::new(api, config, delivery), R::from_json, env, convert)
+    }
+
+    fn start<R: kube::Resource + 'static>(
+        source: Source,
+        from_json: fn(&str) -> serde_json::Result<R>,
+        env: &Env,
+        convert: impl Fn(R) -> K + Send + Sync + 'static,
+    ) -> Self {
         let kind = Converting {
             decoder: source.decoder(),
+            from_json,
             convert: Box::new(convert),
         };
         let table = Table::new();

@@ -22,6 +22,7 @@ mod election;
 mod events;
 mod informer;
 mod lanes;
+mod precompiled;
 mod queue;
 mod replaced_stores;
 mod request_error;
@@ -44,8 +45,9 @@ pub use informer::{
     Change, Changes, Delivery, Index, Informer, Namespaces, NarrowInformer, ObjectKey, Store, Writer,
     object_key,
 };
-pub use kubekinds::from_value;
+pub use kubekinds::{Decode, Encode, from_value};
 pub use lanes::Lanes;
+pub use precompiled::Precompiled;
 pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use replaced_stores::ReplacedStores;
 pub use request_error::{RequestError, error_message};

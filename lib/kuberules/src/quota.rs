@@ -13,12 +13,10 @@ use crate::resources::{self, Amounts, Options, add, is_huge_page, parse, raise};
 use crate::status::is_pod_terminal;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuotaSpec, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kubekinds::Decode as _;
 use quantity::Quantity;
 use scopes::Scopes;
-use serde::Deserialize;
-use serde_json::Value;
 
 const PODS: &str = "pods";
 const SERVICES: &str = "services";
@@ -59,40 +57,25 @@ impl Usage {
         Self { amounts, scopes }
     }
 
-    /// Returns the usage of an object in JSON. The JSON is decoded only for kinds, such as pods, that use
-    /// more quota than their object count.
+    /// Returns the paths of the fields that [`Self::from_json`] needs. Most kinds are only counted, and have none.
+    pub fn counted_fields(resource: &str) -> &'static [&'static [&'static str]] {
+        match resource {
+            PODS | CLAIMS => &[&["metadata", "annotations"], &["spec"], &["status"]],
+            SERVICES | DEVICE_CLAIMS => &[&["spec"]],
+            _ => &[],
+        }
+    }
+
+    /// Returns the usage of an object in JSON.
     ///
     /// # Errors
     /// Fails if the object doesn't fit its type in `k8s-openapi`.
-    pub fn from_json(resource: &str, object: &Value) -> Result<Self, serde_json::Error> {
-        let spec = &object["spec"];
-        let status = &object["status"];
-        let metadata = ObjectMeta {
-            annotations: Deserialize::deserialize(&object["metadata"]["annotations"])?,
-            ..ObjectMeta::default()
-        };
+    pub fn from_json(resource: &str, json: &str) -> Result<Self, serde_json::Error> {
         Ok(match resource {
-            PODS => {
-                let pod = Pod {
-                    metadata,
-                    spec: Deserialize::deserialize(spec)?,
-                    status: Deserialize::deserialize(status)?,
-                };
-                Self::for_pod(&pod, None)
-            }
-            SERVICES => Self::for_service(&Service {
-                spec: Deserialize::deserialize(spec)?,
-                ..Service::default()
-            }),
-            CLAIMS => Self::for_claim(&PersistentVolumeClaim {
-                metadata,
-                spec: Deserialize::deserialize(spec)?,
-                status: Deserialize::deserialize(status)?,
-            }),
-            DEVICE_CLAIMS => Self::for_device_claim(&ResourceClaim {
-                spec: Option::deserialize(spec)?.unwrap_or_default(),
-                ..ResourceClaim::default()
-            }),
+            PODS => Self::for_pod(&Pod::from_json(json)?, None),
+            SERVICES => Self::for_service(&Service::from_json(json)?),
+            CLAIMS => Self::for_claim(&PersistentVolumeClaim::from_json(json)?),
+            DEVICE_CLAIMS => Self::for_device_claim(&ResourceClaim::from_json(json)?),
             _ => Self::for_object(resource),
         })
     }

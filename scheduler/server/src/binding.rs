@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
-use kubeclient::{Leadership, RequestError, Store, Unadapted};
+use kubeclient::{Leadership, Precompiled, RequestError, Store, Unadapted};
 use scheduler_core::{Claim, ClaimAction, NodeInfo, PodInfo, SELECTED_NODE, Volume, VolumeAction};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ impl Binder {
 
     async fn bind_pod(&self, binding: &Binding, _permit: OwnedSemaphorePermit) -> Outcome {
         let pod = &binding.pod;
-        let api: Api<Pod> = Api::namespaced(self.client.clone(), &pod.namespace);
+        let api: Api<Precompiled<Pod>> = Api::namespaced(self.client.clone(), &pod.namespace);
         let body = json!({
             "apiVersion": "v1",
             "kind": "Binding",
@@ -138,12 +138,12 @@ impl Binder {
         }
     }
 
-    async fn read_back(&self, api: &Api<Pod>, binding: &Binding, error: BindError) -> Outcome {
+    async fn read_back(&self, api: &Api<Precompiled<Pod>>, binding: &Binding, error: BindError) -> Outcome {
         loop {
             let read = tokio::time::timeout(BIND_TIMEOUT, api.get_opt(&binding.pod.name));
             match self.leadership.fenced(read).await {
                 Ok(Ok(Ok(None))) => return Outcome::Failed(error),
-                Ok(Ok(Ok(Some(pod)))) => {
+                Ok(Ok(Ok(Some(Precompiled(pod))))) => {
                     let same = pod.metadata.uid.as_deref() == Some(&binding.pod.uid);
                     let node = pod.spec.and_then(|spec| spec.node_name).unwrap_or_default();
                     return if same && node == binding.node {
@@ -270,9 +270,9 @@ impl Binder {
 
     /// A claim may have got another volume than the planned one, or one in another zone.
     async fn check_node_affinity(&self, binding: &Binding) -> Result<(), BindError> {
-        let nodes: Api<Node> = Api::all(self.client.clone());
-        let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
-        let node = nodes.get(&binding.node).await.map_err(volume_error)?;
+        let nodes: Api<Precompiled<Node>> = Api::all(self.client.clone());
+        let volumes: Api<Precompiled<PersistentVolume>> = Api::all(self.client.clone());
+        let Precompiled(node) = nodes.get(&binding.node).await.map_err(volume_error)?;
         let labels = node.metadata.labels.unwrap_or_default();
         for action in &binding.volumes {
             let (VolumeAction::Provision { claim } | VolumeAction::Reserve { claim, .. }) = action;
@@ -281,7 +281,7 @@ impl Binder {
                 .get(claim)
                 .and_then(|claim| claim.spec.as_ref()?.volume_name.clone());
             let name = name.ok_or_else(|| BindError::ClaimNotFound(claim.clone()))?;
-            let volume = volumes.get(&name).await.map_err(volume_error)?;
+            let Precompiled(volume) = volumes.get(&name).await.map_err(volume_error)?;
             if !Volume::new(&volume).reaches(&binding.node, &labels) {
                 return Err(BindError::VolumeElsewhere(name));
             }
@@ -292,13 +292,13 @@ impl Binder {
     /// Requests a volume on `node` and returns the new version of the claim.
     async fn select_node(&self, claim: &str, node: &str) -> Result<u64, BindError> {
         let (namespace, name) = claim.split_once('/').unwrap_or(("", claim));
-        let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
+        let api: Api<Precompiled<PersistentVolumeClaim>> = Api::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
         let written = api
             .patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await;
         written
-            .map(|claim| version(&claim.metadata))
+            .map(|claim| version(&claim.0.metadata))
             .map_err(volume_error)
     }
 
@@ -309,8 +309,8 @@ impl Binder {
             .claims
             .get(claim)
             .and_then(|claim| claim.metadata.uid.clone());
-        let api: Api<PersistentVolume> = Api::all(self.client.clone());
-        let current = api.get(volume).await.map_err(volume_error)?;
+        let api: Api<Precompiled<PersistentVolume>> = Api::all(self.client.clone());
+        let Precompiled(current) = api.get(volume).await.map_err(volume_error)?;
         let owner = current.spec.and_then(|spec| spec.claim_ref);
         let mut metadata = json!({"resourceVersion": current.metadata.resource_version});
         match owner {
@@ -332,7 +332,7 @@ impl Binder {
         }}});
         api.patch(volume, &PatchParams::default(), &Patch::Merge(patch))
             .await
-            .map(|written| version(&written.metadata))
+            .map(|written| version(&written.0.metadata))
             .map_err(volume_error)
     }
 }

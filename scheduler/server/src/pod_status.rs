@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
+use kubeclient::Precompiled;
 use scheduler_core::PodInfo;
 use serde_json::json;
 use support::Env;
@@ -68,13 +69,13 @@ pub(crate) async fn write(
     cached: &PodInfo,
     change: &StatusChange,
 ) -> Result<(), kube::Error> {
-    let api: Api<Pod> = Api::namespaced(client, &cached.namespace);
+    let api: Api<Precompiled<Pod>> = Api::namespaced(client, &cached.namespace);
     let mut result = write_to_version(&api, env, cached, change).await;
     for _ in 0..MAX_CONFLICTS {
         if !matches!(&result, Err(kube::Error::Api(status)) if status.code == 409) {
             break;
         }
-        let current = PodInfo::new(&api.get(&cached.name).await?);
+        let current = PodInfo::new(&api.get(&cached.name).await?.0);
         if !change.is_needed(&cached.uid, &current) {
             return Ok(());
         }
@@ -84,7 +85,7 @@ pub(crate) async fn write(
 }
 
 async fn write_to_version(
-    api: &Api<Pod>,
+    api: &Api<Precompiled<Pod>>,
     env: &Env,
     pod: &PodInfo,
     change: &StatusChange,

@@ -4,7 +4,7 @@ use crate::events::PodEvents;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
-use kubeclient::{Leadership, LeadershipLost, RequestError, Store};
+use kubeclient::{Leadership, LeadershipLost, Precompiled, RequestError, Store};
 use scheduler_core::PodInfo;
 use serde_json::json;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Evictor {
 }
 
 async fn remove(client: &Client, env: &Env, pod: &PodInfo, victim: &PodInfo) -> Result<(), kube::Error> {
-    let api: Api<Pod> = Api::namespaced(client.clone(), &victim.namespace);
+    let api: Api<Precompiled<Pod>> = Api::namespaced(client.clone(), &victim.namespace);
     let now = jiff::Timestamp::from_second(env.clock.now().as_second()).unwrap_or_default();
     let patch = json!({"metadata": {"uid": victim.uid}, "status": {"conditions": [{
         "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler",

@@ -5,7 +5,7 @@
 
 use crate::platform::Platform;
 use crate::{notices, shell};
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use serde_json::{Value, json};
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

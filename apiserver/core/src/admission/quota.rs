@@ -65,8 +65,8 @@ impl QuotaCharge {
             return None;
         }
         let usage_of = |object| {
-            let read = tree::pick(object, &[&["metadata", "annotations"], &["spec"], &["status"]]);
-            Usage::from_json(&qualified, &read.into())
+            let read = tree::pick(object, Usage::counted_fields(&qualified));
+            Usage::from_json(&qualified, &read.to_string())
         };
         let usage = usage_of(new);
         // If the usage can't be computed, don't charge updates that keep the spec, so finalizers

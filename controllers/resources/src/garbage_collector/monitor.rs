@@ -326,7 +326,7 @@ impl Monitor {
             plural: resource.plural.clone(),
         };
         let api = Api::<PartialObjectMeta<DynamicObject>>::all_with(self.client.clone(), &api_resource);
-        Informer::all_with(api, &self.env, |object: &mut PartialObjectMeta<DynamicObject>| {
+        Informer::metadata(api, &self.env, |object| {
             object.types = None;
             object.metadata = relevant(&object.metadata);
         })

@@ -7,7 +7,7 @@
 use super::route::Route;
 use super::slot::Slot;
 use bytes::Bytes;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
 const MANAGED_FIELDS: &str = "\"managedFields\"";
@@ -44,12 +44,16 @@ impl Decoder {
         Self { unread, ..self }
     }
 
-    pub(crate) fn decode<R: DeserializeOwned>(&self, json: &str) -> serde_json::Result<R> {
+    pub(crate) fn decode<R>(
+        &self,
+        json: &str,
+        from_json: fn(&str) -> serde_json::Result<R>,
+    ) -> serde_json::Result<R> {
         let json = without_members(json, self.unread);
         let (json, has_managed_fields) = without_managed_fields(&json);
         if self.is_plain
             && !has_managed_fields
-            && let Ok(object) = serde_json::from_str(&json)
+            && let Ok(object) = from_json(&json)
         {
             return Ok(object);
         }
@@ -57,7 +61,7 @@ impl Decoder {
         if let Some(route) = &self.route {
             (json, _) = super::adapt(route, json);
         }
-        serde_json::from_str(&String::from_utf8_lossy(&json))
+        from_json(&String::from_utf8_lossy(&json))
     }
 }
 
@@ -129,6 +133,7 @@ mod tests {
     use crate::is_unreadable;
     use k8s_openapi::api::apps::v1::ReplicaSet;
     use k8s_openapi::api::core::v1::Pod;
+    use kubekinds::Decode as _;
     use serde_json::json;
 
     fn decoder(path: &str) -> Decoder {
@@ -153,7 +158,9 @@ mod tests {
     fn managed_fields_are_skipped_and_the_rest_is_adapted() {
         let pod = json!({"metadata": {"labels": {"managedFields": "kept"}, "managedFields": [{"time": 7}]},
             "status": {"startTime": "9999-12-31T23:59:59Z"}});
-        let pod: Pod = decoder("/api/v1/pods").decode(&pod.to_string()).unwrap();
+        let pod: Pod = decoder("/api/v1/pods")
+            .decode(&pod.to_string(), Pod::from_json)
+            .unwrap();
         assert!(pod.metadata.managed_fields.is_none() && !is_unreadable(&pod.metadata));
         assert_eq!(pod.metadata.labels.unwrap()["managedFields"], "kept");
         assert!(pod.status.unwrap().start_time.is_some());
@@ -165,7 +172,7 @@ mod tests {
         let containers = json!([{"env": [{"name": "]}"}], "envFrom": [{}], "name": "a"}]);
         let pod = json!({"metadata": {"annotations": labels}, "spec": {"containers": containers}});
         let decoder = decoder("/api/v1/pods").skipping(&["env"]);
-        let pod = json!(decoder.decode::<Pod>(&pod.to_string()).unwrap());
+        let pod = json!(decoder.decode(&pod.to_string(), Pod::from_json).unwrap());
         assert_eq!(pod["metadata"]["annotations"], labels);
         assert_eq!(pod["spec"]["containers"], json!([{"envFrom": [{}], "name": "a"}]));
     }
@@ -191,7 +198,7 @@ mod tests {
         let metadata = json!({"managedFields": [{"fieldsV1": {VERBATIM: "1"}}]});
         let set = json!({"metadata": metadata, "spec": {"template": {"metadata": metadata}}});
         let decoder = decoder("/apis/apps/v1/replicasets");
-        let set = json!(decoder.decode::<ReplicaSet>(&set.to_string()).unwrap());
+        let set = json!(decoder.decode(&set.to_string(), ReplicaSet::from_json).unwrap());
         let fields = &set["spec"]["template"]["metadata"]["managedFields"][0]["fieldsV1"];
         assert_eq!(fields[VERBATIM], json!({VERBATIM: "1"}).to_string());
     }

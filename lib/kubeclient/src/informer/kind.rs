@@ -3,7 +3,6 @@
 
 use crate::adapter::Decoder;
 use kube::core::ObjectMeta;
-use serde::de::DeserializeOwned;
 use std::any::Any;
 use std::sync::Arc;
 
@@ -57,13 +56,14 @@ pub(super) trait Kind: Send + Sync {
 /// A kind that is received as `R` and stored as `K`.
 pub(super) struct Converting<R, K> {
     pub(super) decoder: Decoder,
+    pub(super) from_json: fn(&str) -> serde_json::Result<R>,
     pub(super) convert: Box<dyn Fn(R) -> K + Send + Sync>,
 }
 
-impl<R: kube::Resource + DeserializeOwned, K: Send + Sync + 'static> Kind for Converting<R, K> {
+impl<R: kube::Resource, K: Send + Sync + 'static> Kind for Converting<R, K> {
     fn decode(&self, json: &str) -> serde_json::Result<Box<dyn Received + '_>> {
         Ok(Box::new(Decoded {
-            object: self.decoder.decode::<R>(json)?,
+            object: self.decoder.decode(json, self.from_json)?,
             convert: &*self.convert,
         }))
     }

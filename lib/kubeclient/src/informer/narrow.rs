@@ -7,8 +7,8 @@ use super::table::Table;
 use super::{Store, Task};
 use kube::Api;
 use kube::runtime::watcher;
+use kubekinds::Decode;
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use support::Env;
@@ -23,12 +23,13 @@ pub struct NarrowInformer<K> {
     task: Arc<Task>,
 }
 
-impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInformer<K> {
+impl<K: kube::Resource + Decode + Send + Sync + 'static> NarrowInformer<K> {
     /// Starts an informer. `api` must be that of all namespaces.
     pub fn new(api: Api<K>, env: &Env) -> Self {
         let source = Source::new(api, watcher::Config::default(), Delivery::default());
         let kind = Converting::<K, K> {
             decoder: source.decoder(),
+            from_json: K::from_json,
             convert: Box::new(std::convert::identity::<K>),
         };
         let narrowing = Arc::new(Narrowing {

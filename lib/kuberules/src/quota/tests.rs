@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 /// Returns the usage as JSON, and checks that a quota with any of its names applies to the resource.
 fn used(resource: &str, object: &Value) -> Value {
-    let amounts = Usage::from_json(resource, object).unwrap().amounts;
+    let amounts = Usage::from_json(resource, &object.to_string()).unwrap().amounts;
     assert!(
         amounts.keys().all(|name| applies_to(name, resource)),
         "{amounts:?}"
@@ -90,7 +90,7 @@ fn other_objects_are_only_counted() {
         used("pods.example.com", &custom),
         json!({"count/pods.example.com": "1"})
     );
-    assert!(Usage::from_json(PODS, &custom).is_err());
+    assert!(Usage::from_json(PODS, &custom.to_string()).is_err());
     for name in [
         "requests.storage",
         "limits.hugepages-2Mi",
@@ -104,7 +104,9 @@ fn other_objects_are_only_counted() {
 fn is_in_scope(resource: &str, object: &Value, scope: &str, operator: &str, values: &[&str]) -> bool {
     let expression = json!({"scopeName": scope, "operator": operator, "values": values});
     let quota = decode(json!({"scopeSelector": {"matchExpressions": [expression]}}));
-    Usage::from_json(resource, object).unwrap().is_in_scope(&quota)
+    Usage::from_json(resource, &object.to_string())
+        .unwrap()
+        .is_in_scope(&quota)
 }
 
 #[test]

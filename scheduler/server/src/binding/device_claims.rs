@@ -5,7 +5,7 @@ use crate::watches::read_device_claim;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::PostParams;
 use kube::{Api, Client};
-use kubeclient::RequestError;
+use kubeclient::{Precompiled, RequestError};
 use scheduler_core::{ClaimAction, ClaimConflict, ClaimWrite, Devices, PodInfo, meets_binding_conditions};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
@@ -80,7 +80,7 @@ impl Binder {
         next: impl Fn(&ResourceClaim) -> Result<ClaimWrite, BindError>,
     ) -> Result<Arc<ResourceClaim>, BindError> {
         let (namespace, name) = action.claim.split_once('/').unwrap_or(("", &action.claim));
-        let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), namespace);
+        let api: Api<Precompiled<ResourceClaim>> = Api::namespaced(self.client.clone(), namespace);
         // A write that is based on a stale copy conflicts. But only the API server can tell that none is
         // needed: the cache may still show a reservation that an earlier attempt has released.
         let cached = self.device_claims.get(&action.claim);
@@ -89,7 +89,7 @@ impl Binder {
             let known = match current.take() {
                 Some(known) => known,
                 None => match timeout(BIND_TIMEOUT, api.get_opt(name)).await {
-                    Ok(Ok(Some(claim))) => Arc::new(read_device_claim(claim)),
+                    Ok(Ok(Some(claim))) => Arc::new(read_device_claim(claim.0)),
                     Ok(Ok(None)) => return Err(BindError::DeviceClaimNotFound(name.to_owned())),
                     Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
                         let error = RequestError(kube::Error::Api(status));
@@ -104,13 +104,19 @@ impl Binder {
             let post = PostParams::default();
             let write = match next(&known)? {
                 ClaimWrite::Done => return Ok(known),
-                ClaimWrite::Claim(claim) => timeout(BIND_TIMEOUT, api.replace(name, &post, &claim)).await,
+                ClaimWrite::Claim(claim) => {
+                    timeout(BIND_TIMEOUT, api.replace(name, &post, &Precompiled(*claim))).await
+                }
                 ClaimWrite::Status(claim) => {
-                    timeout(BIND_TIMEOUT, api.replace_status(name, &post, &claim)).await
+                    timeout(
+                        BIND_TIMEOUT,
+                        api.replace_status(name, &post, &Precompiled(*claim)),
+                    )
+                    .await
                 }
             };
             match write {
-                Ok(Ok(claim)) => current = Some(Arc::new(read_device_claim(claim))),
+                Ok(Ok(claim)) => current = Some(Arc::new(read_device_claim(claim.0))),
                 // Somebody else changed the claim, so it is read again.
                 Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
                 Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
@@ -130,9 +136,12 @@ pub(crate) async fn deallocate(client: Client, claim: Arc<ResourceClaim>, pod: A
     };
     let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
     let name = claim.metadata.name.as_deref().unwrap_or_default();
-    let api: Api<ResourceClaim> = Api::namespaced(client, namespace);
+    let api: Api<Precompiled<ResourceClaim>> = Api::namespaced(client, namespace);
     // The update has a resourceVersion precondition. If it conflicts, the pod is retried anyway.
-    if let Err(error) = api.replace_status(name, &PostParams::default(), &next).await {
+    if let Err(error) = api
+        .replace_status(name, &PostParams::default(), &Precompiled(next))
+        .await
+    {
         let error = &error as &dyn std::error::Error;
         tracing::debug!(claim = name, error, "failed to deallocate a ResourceClaim");
     }

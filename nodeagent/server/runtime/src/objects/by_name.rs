@@ -12,6 +12,7 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::runtime::watcher;
 use kube::{Api, Resource};
+use kubeclient::Decode;
 use kubeclient::{Informer, is_unreadable};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -35,6 +36,7 @@ type Key = (String, String);
 pub(super) trait Source:
     Resource<Scope = NamespaceResourceScope, DynamicType = ()>
     + Clone
+    + Decode
     + DeserializeOwned
     + Debug
     + Send
