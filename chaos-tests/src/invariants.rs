@@ -4,7 +4,6 @@
 //! The state is read from the store's history, revision by revision.
 
 pub(crate) mod applications;
-mod applying;
 mod counting;
 mod cron_jobs;
 mod custom_resources;
@@ -29,7 +28,7 @@ pub(crate) use fencing::{BOUND_BY, CREATED_BY};
 
 use crate::fields::is_available;
 use chaos_oracles::watcher::Session;
-use chaos_oracles::{Breach, binding, capacity, identity, leading, running, watches};
+use chaos_oracles::{Breach, applying, binding, capacity, identity, leading, running, watches};
 use chaos_store::revision_history::RevisionHistory;
 use chaos_store::{Violation, patience};
 use proto::mvccpb::event::EventType;
@@ -120,7 +119,7 @@ pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Resu
     fencing::check(changes)?;
     capacity::check(changes).map_err(violation)?;
     counting::check(changes)?;
-    applying::check(changes)?;
+    applying::check(changes, "default").map_err(violation)?;
     custom_resources::check(changes, excuses.troubled_at)?;
     watches::check(changes, sessions).map_err(violation)?;
     if !excuses.clocks_were_wrong {

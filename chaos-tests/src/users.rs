@@ -1,6 +1,5 @@
 //! Users of the cluster. Each one makes requests and records the state that it wants in the end.
 
-mod applier;
 mod boats;
 mod counter;
 mod deployments;
@@ -9,18 +8,17 @@ mod recorded;
 mod sentinel;
 mod stateful;
 
-pub(crate) use applier::APPLIED;
-pub use applier::apply;
 pub use boats::create_boats;
 pub(crate) use boats::{BERTHS, FLAG, INSPECTED, PLACES};
+pub(crate) use chaos_oracles::applying::APPLIED;
 pub(crate) use chaos_oracles::editor::Calls;
 pub use chaos_oracles::watcher::Sessions;
 pub(crate) use counter::COUNTER;
 pub use counter::count;
 pub use deployments::{deploy, leave_alone};
 pub(crate) use deposer::depose;
-pub(crate) use recorded::edit;
 pub use recorded::watch_everything;
+pub(crate) use recorded::{apply, edit};
 pub(crate) use sentinel::stand_guard;
 pub use stateful::keep_ordinals;
 

@@ -1,9 +1,9 @@
 //! The users whose calls and events are compared with the store's history.
 
 use super::{User, call_limit};
-use chaos_oracles::Actor;
 use chaos_oracles::editor::{Calls, Editor};
 use chaos_oracles::watcher::{Sessions, watch};
+use chaos_oracles::{Actor, applying};
 use chaos_store::stage::Stage;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::Api;
@@ -22,6 +22,16 @@ pub(crate) async fn edit(user: User, calls: Calls) {
     while user.run_state.working() {
         number += 1;
         editor.edit(number).await;
+    }
+}
+
+/// Applies its own field of a shared ConfigMap until the faults are over.
+pub(crate) async fn apply(user: User) {
+    let api = Api::default_namespaced(user.client.clone());
+    let mut number = 0;
+    while user.run_state.working() {
+        number += 1;
+        applying::apply(&user, &api, number).await;
     }
 }
 

@@ -1,9 +1,11 @@
 //! The oracles that both the simulations and `trireme chaos run` use, and the clients whose
 //! records they check.
 //!
-//! An oracle is a pure function of the store's history. Each has a file that names its source. [`editor`] and
-//! [`watcher`] take time and randomness from an [`Actor`], so they also run in a simulation.
+//! An oracle is a pure function of the store's history. Each has a file that names its source. The clients in
+//! [`editor`], [`applying`] and [`watcher`] take time and randomness from an [`Actor`], so they also run in
+//! a simulation.
 
+pub mod applying;
 pub mod binding;
 pub mod capacity;
 pub mod editor;

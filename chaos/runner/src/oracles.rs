@@ -1,7 +1,8 @@
 //! Checks promises 2 to 4 of `ARCHITECTURE.md` during a run, with the oracles of the simulations.
 //!
 //! The history comes from the store's members, and not from the API that is judged by it.
-//! An editor and a watcher use each API server. Which pods run is read from the machine's processes.
+//! An editor, an applier and a watcher use each API server. Which pods run is read from the machine's
+//! processes.
 
 mod history;
 mod lives;
@@ -18,7 +19,9 @@ use chaos_engine::{Finding, Journal, Judgement};
 use chaos_oracles::editor::{Calls, Editor};
 use chaos_oracles::watcher::{Sessions, watch};
 use chaos_oracles::writers::Writers;
-use chaos_oracles::{Actor, Breach, CONFIG_MAPS, binding, capacity, identity, responses, running, watches};
+use chaos_oracles::{
+    Actor, Breach, CONFIG_MAPS, applying, binding, capacity, identity, responses, running, watches,
+};
 use history::History;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
@@ -123,7 +126,13 @@ impl Oracles {
                         editor.edit(number).await;
                     }
                 };
-                tokio::join!(editing, watch(&client, maps, &client.name, &prefix, &sessions));
+                let applies = async {
+                    for number in 0..u64::MAX {
+                        applying::apply(&client, &maps, number).await;
+                    }
+                };
+                let watching = watch(&client, maps.clone(), &client.name, &prefix, &sessions);
+                tokio::join!(editing, applies, watching);
             });
         }
         oracles.clients.spawn(count_pods(
@@ -163,6 +172,7 @@ impl Oracles {
         vec![
             finding("the store and the API are linearizable", &|history| {
                 history.disagreement.clone().map_or(Ok(()), Err)?;
+                history.misapplied.clone().map_or(Ok(()), Err)?;
                 identity::check(&history.changes)?;
                 responses::check(&history.changes, &self.namespace, &calls)?;
                 Ok(format!(

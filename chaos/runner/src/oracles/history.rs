@@ -2,6 +2,7 @@
 
 use super::lives::Lives;
 use super::observations::{ENDPOINT_SLICES, Observations};
+use chaos_oracles::applying::{self, APPLIED};
 use chaos_oracles::fields::items;
 use chaos_oracles::writers::Writers;
 use chaos_oracles::{Breach, CLAIMS, CONFIG_MAPS, Change, LEASES, NODES, PODS, leading};
@@ -36,6 +37,8 @@ pub struct History {
     pub changes: Vec<Change>,
     pub disagreement: Option<Breach>,
     pub usurpation: Option<Breach>,
+    /// The first apply that has touched a field of another manager.
+    pub misapplied: Option<Breach>,
     /// A key whose value isn't JSON.
     pub unreadable: Option<String>,
 }
@@ -132,6 +135,13 @@ impl History {
         if key.starts_with(ENDPOINT_SLICES) || key.starts_with(CLAIMS) {
             return observed;
         }
+        // Managed fields are too large to keep, so an apply is judged before its object is reduced.
+        if key.strip_prefix(&self.edited) == Some(APPLIED)
+            && self.misapplied.is_none()
+            && let Some(object) = &object
+        {
+            self.misapplied = applying::check_write(revision, self.current.get(&key), object).err();
+        }
         let after = object.map(|object| reduced(&key, object));
         let before = match &after {
             Some(object) => self.current.insert(key.clone(), object.clone()),
@@ -219,6 +229,25 @@ mod tests {
                 breach
             );
         }
+    }
+
+    #[test]
+    fn an_apply_is_judged_with_its_managed_fields() {
+        let applied = |value: &str, manager: &str| {
+            let managed = json!([{"manager": manager, "fieldsV1": {"f:data": {"f:a": {}}}}]);
+            json!({"metadata": {"managedFields": managed}, "data": {"a": value}})
+        };
+        let key = "configmaps/test/applied";
+        let mut history = History::new("test", false);
+        put(&mut history, "a", 1, key, applied("1", "a"));
+        put(&mut history, "a", 2, key, applied("2", "a"));
+        assert_eq!(history.misapplied, None);
+        put(&mut history, "a", 3, key, applied("3", "b"));
+        put(&mut history, "a", 4, key, applied("4", "a"));
+        assert_eq!(
+            history.misapplied.unwrap().what,
+            r#"revision 3: a is owned by ["b"]"#
+        );
     }
 
     #[test]

@@ -3,42 +3,64 @@
 //! Source: `docs/reference/using-api/server-side-apply` of Kubernetes: an apply is merged into the existing
 //! object, and every field is owned by the manager that applied it.
 
-use super::{CONFIG_MAPS, Change};
-use crate::users::APPLIED;
-use chaos_store::Violation;
-use serde_json::{Map, Value};
+use crate::{Actor, Breach, CONFIG_MAPS, Change};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::{Map, Value, json};
+use tokio::time::timeout;
 
-pub(super) fn check(changes: &[Change]) -> Result<(), Violation> {
-    for change in changes {
-        if change.key != format!("{CONFIG_MAPS}default/{APPLIED}") {
-            continue;
+/// The name of the ConfigMap that the users share. Each has one field in it, which is named like the user.
+pub const APPLIED: &str = "applied";
+
+/// Applies `number` to the user's own field, and pauses. `number` must differ each time.
+pub async fn apply(user: &impl Actor, api: &Api<ConfigMap>, number: u64) {
+    let patch = Patch::Apply(json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": APPLIED},
+        "data": {user.name(): number.to_string()},
+    }));
+    let manager = PatchParams::apply(user.name());
+    // The response doesn't matter, because only what was stored is judged.
+    let _ = timeout(user.call_limit(), api.patch(APPLIED, &manager, &patch)).await;
+    user.think(100, 900).await;
+}
+
+pub fn check(changes: &[Change], namespace: &str) -> Result<(), Breach> {
+    let key = format!("{CONFIG_MAPS}{namespace}/{APPLIED}");
+    for change in changes.iter().filter(|change| change.key == key) {
+        if let Some(after) = &change.after {
+            check_write(change.revision, change.before.as_ref(), after)?;
         }
-        let Some(after) = &change.after else { continue };
-        let nothing = Map::new();
-        let before = change.before.as_ref().and_then(data).unwrap_or(&nothing);
-        let present = data(after).unwrap_or(&nothing);
-        let broken = |what: String| {
-            Err(Violation::safety(
-                "an apply changes only the fields of its manager",
-                format!("revision {}: {what}", change.revision),
-            ))
-        };
-        if let Some(lost) = before.keys().find(|key| !present.contains_key(*key)) {
-            return broken(format!("{lost} is gone"));
-        }
-        let changed: Vec<&String> = present
-            .iter()
-            .filter(|(key, value)| before.get(*key) != Some(value))
-            .map(|(key, _)| key)
-            .collect();
-        if changed.len() > 1 {
-            return broken(format!("{changed:?} changed at once"));
-        }
-        for key in present.keys() {
-            let owners = owners(after, key);
-            if owners != [key.as_str()] {
-                return broken(format!("{key} is owned by {owners:?}"));
-            }
+    }
+    Ok(())
+}
+
+/// Checks one write of the ConfigMap. Only `after` needs its managed fields.
+pub fn check_write(revision: i64, before: Option<&Value>, after: &Value) -> Result<(), Breach> {
+    let nothing = Map::new();
+    let before = before.and_then(data).unwrap_or(&nothing);
+    let present = data(after).unwrap_or(&nothing);
+    let broken = |what: String| {
+        Err(Breach::new(
+            "an apply changes only the fields of its manager",
+            format!("revision {revision}: {what}"),
+        ))
+    };
+    if let Some(lost) = before.keys().find(|key| !present.contains_key(*key)) {
+        return broken(format!("{lost} is gone"));
+    }
+    let changed: Vec<&String> = present
+        .iter()
+        .filter(|(key, value)| before.get(*key) != Some(value))
+        .map(|(key, _)| key)
+        .collect();
+    if changed.len() > 1 {
+        return broken(format!("{changed:?} changed at once"));
+    }
+    for key in present.keys() {
+        let owners = owners(after, key);
+        if owners != [key.as_str()] {
+            return broken(format!("{key} is owned by {owners:?}"));
         }
     }
     Ok(())
@@ -95,7 +117,7 @@ mod tests {
             before: Some(object(before)),
             after: Some(object(after)),
         };
-        check(&[change]).is_ok()
+        check(&[change], "default").is_ok()
     }
 
     #[test]
