@@ -2,9 +2,6 @@
 //! randomness and container runtime are simulated. The store alone has its own, cheaper simulation in
 //! `chaos-store`, whose faults, recorders and runner are also used here.
 //!
-//! Users, observer and invariants know nothing about the simulation. `chaos-processes` uses them with
-//! clusters of real processes.
-//!
 //! One seed determines everything. A simulation run (a "world") must run in its own process, because tokio's
 //! task ids are global and determine the order of drops in a crash.
 //!
@@ -17,16 +14,16 @@ mod final_state;
 mod health;
 mod hosts;
 mod identities;
-pub mod invariants;
+mod invariants;
 mod leader_client;
-pub mod observer;
+mod observer;
 mod options;
 mod recovery;
 mod runner;
 mod stalls;
 mod tenants;
 mod topology;
-pub mod users;
+mod users;
 mod world;
 
 pub use options::{LeaderFault, Options, Recovery, Workload};

@@ -1,7 +1,7 @@
 //! Lets the engine of `trireme chaos` inject faults into these machines, and detects processes
 //! that exit unexpectedly.
 
-use crate::places::{Launch, Places};
+use crate::places::Places;
 use crate::report::Report;
 use anyhow::bail;
 use chaos_engine::{
@@ -10,12 +10,10 @@ use chaos_engine::{
 use chaos_store::Violation;
 use chaos_store::history::now;
 use chaos_store::stage::{RunState, Stage};
-use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 use test_harness::Daemons;
 use tokio::time::{Instant, sleep};
@@ -25,7 +23,6 @@ const FAULT_DURATION: std::ops::Range<Duration> = Duration::from_millis(200)..Du
 /// For this long after its disk was full, a process may exit without that counting as a crash.
 const AFTER_FULL: Duration = Duration::from_secs(2);
 /// A process that doesn't stop within this time is killed.
-/// systemd waits for 90 s (`TimeoutStopSec`); a control plane gives each of its four roles 4 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often the processes are polled.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -68,13 +65,12 @@ impl Trouble {
     }
 }
 
-/// The machines with these names, and the numbers of those with a member of the store and with an API server.
-pub fn layout(names: &[&str], stores: &[usize], apis: &[usize]) -> Layout {
-    let machine = |(place, name): (usize, &&str)| chaos_engine::Machine {
+/// The machines with these names. Each has a member of the store.
+pub fn layout(names: &[&str]) -> Layout {
+    let machine = |name: &&str| chaos_engine::Machine {
         name: (*name).to_owned(),
-        store: stores.contains(&place),
-        disk: stores.contains(&place),
-        api: apis.contains(&place),
+        store: true,
+        disk: true,
         ..chaos_engine::Machine::default()
     };
     let impossible = [
@@ -88,7 +84,7 @@ pub fn layout(names: &[&str], stores: &[usize], apis: &[usize]) -> Layout {
     ]
     .map(|kind| (kind, "it needs `trireme chaos run`".to_owned()));
     Layout {
-        machines: names.iter().enumerate().map(machine).collect(),
+        machines: names.iter().map(machine).collect(),
         prefix: String::new(),
         impossible: impossible.into(),
     }
@@ -97,14 +93,12 @@ pub fn layout(names: &[&str], stores: &[usize], apis: &[usize]) -> Layout {
 /// The machines of a run under faults. Their processes end when this is dropped.
 pub struct Faults<'a> {
     places: &'a Places,
-    /// Every boot uses the same commands.
-    launches: Vec<Launch>,
-    /// The processes of each machine.
+    /// The command of each machine's member. Every boot uses the same one.
+    commands: Vec<Vec<String>>,
+    /// The process of each machine.
     daemons: Vec<RefCell<Daemons>>,
     /// It knows the leader of the store.
     run_state: RunState,
-    /// The leaders of the other components.
-    pub leaders: Arc<Mutex<Leaders>>,
     effects: RefCell<BTreeSet<Effect>>,
     /// When each full disk was freed again.
     cleared: RefCell<BTreeMap<usize, Duration>>,
@@ -114,14 +108,17 @@ pub struct Faults<'a> {
 
 impl<'a> Faults<'a> {
     /// Starts all processes.
-    pub fn start(places: &'a Places, launches: Vec<Launch>, run_state: &RunState) -> anyhow::Result<Self> {
+    pub fn start(
+        places: &'a Places,
+        commands: Vec<Vec<String>>,
+        run_state: &RunState,
+    ) -> anyhow::Result<Self> {
         let daemons = places.names().iter().map(|_| Daemons::new(&places.base).into());
         let faults = Self {
             places,
-            launches,
+            commands,
             daemons: daemons.collect(),
             run_state: run_state.clone(),
-            leaders: Arc::default(),
             effects: RefCell::default(),
             cleared: RefCell::default(),
             changes: RefCell::default(),
@@ -189,10 +186,13 @@ impl<'a> Faults<'a> {
         })
     }
 
-    /// Starts all processes of a machine that aren't running.
+    /// Starts a machine's member, unless it runs.
     fn boot(&self, place: usize) -> anyhow::Result<()> {
-        let mut own = self.launches.iter().filter(|launch| launch.place == place);
-        own.try_for_each(|launch| self.places.start(launch, &mut self.daemons[place].borrow_mut()))
+        self.places.start(
+            place,
+            &self.commands[place],
+            &mut self.daemons[place].borrow_mut(),
+        )
     }
 
     /// Finds a process that has exited although no fault explains it.
@@ -296,11 +296,9 @@ impl Machines for Faults<'_> {
     }
 
     fn leaders(&self) -> Leaders {
-        let mut leaders = self.leaders.lock().clone();
         let leader = self.run_state.leader();
         let place = self.places.names().iter().position(|name| Some(*name) == leader);
-        leaders.extend(place.map(|place| (Duty::Store, place)));
-        leaders
+        place.map(|place| (Duty::Store, place)).into_iter().collect()
     }
 
     /// Always succeeds: faults don't wait for the cluster here. The oracles check its recovery.

@@ -1,13 +1,11 @@
-//! Runs a store or a whole control plane once, as real processes under faults. Needs root, iproute2, nftables
-//! and util-linux.
+//! Runs a store once, as real processes under faults. Needs root, iproute2, nftables and util-linux.
 //!
 //! Exits with 0 if every guarantee held, 1 after a safety violation, 2 after a liveness violation, 3 after a
 //! crash and 4 if the run wasn't possible.
 
 use chaos_processes::faults::Trouble;
-use chaos_processes::{Plan, Report, planes, run};
+use chaos_processes::{Plan, run};
 use chaos_store::{Options, Recheck, runner};
-use chaos_tests::Topology;
 use clap::Parser;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,63 +19,39 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// With this word and etcd's flags as arguments, this program is itself a store member.
 const MEMBER: &str = "kvstore";
 
-/// Run a store or a whole control plane as real processes under faults
+/// Run a store as real processes under faults
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Determines which faults happen and when, but not their outcome
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Run a whole control plane instead of a store: all-in-one, single, single-external, ha-stacked-3,
-    /// ha-stacked-5, ha-external-3 or ha-external-5
-    #[arg(long, value_parser = Topology::parse)]
-    topology: Option<Topology>,
-    /// Number of nodes beside a control plane
-    #[arg(long, default_value_t = 2)]
-    nodes: usize,
-    /// Number of members of a store without a control plane
-    #[arg(long, default_value_t = 3, conflicts_with = "topology", value_parser = clap::value_parser!(u8).range(1..=5))]
+    /// Number of members
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     members: u8,
     /// Faults happen for this many seconds
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// The mean time between two faults [default: 2500, for a control plane 5000]
-    #[arg(long)]
-    fault_pace_ms: Option<u64>,
+    /// The mean time between two faults
+    #[arg(long, default_value_t = 2500)]
+    fault_pace_ms: u64,
     /// Kinds of faults, such as `kill,pause`, or `none` [default: all]
     #[arg(long)]
     faults: Option<String>,
-    /// Numbers of clients: `etcd=2,kubernetes=0,pace-ms=30` for a store,
-    /// `deployments=2,stateful-sets=0,counters=3,appliers=2` for a control plane
+    /// Numbers of clients, such as `etcd=2,kubernetes=0,pace-ms=30`
     #[arg(long)]
     workload: Option<String>,
-    /// The program to test. For a store, any program that takes etcd's flags, such as `etcd` or
-    /// `trireme kvstore` [default: this program]. For a control plane, `trireme` [default: the
-    /// one beside this program]
+    /// Any program that takes etcd's flags, such as `etcd` or `trireme kvstore` [default: this program]
     #[arg(long)]
     program: Option<String>,
-    /// Don't use `kubectl` on the control plane
-    #[arg(long)]
-    no_kubectl: bool,
     /// Folder in which the output of the processes is kept
     #[arg(long)]
     logs: Option<PathBuf>,
-    /// Directory for the history of a store that fails its check
+    /// Directory for a history that fails its check
     #[arg(long, default_value = "target/chaos")]
     failures: PathBuf,
     #[command(flatten)]
     recheck: Recheck,
 }
-
-/// The users of a control plane without `--workload`.
-const USERS: chaos_tests::Workload = chaos_tests::Workload {
-    deployments: 2,
-    stateful_sets: 1,
-    counters: 3,
-    appliers: 2,
-    steady: 0,
-    boats: 0,
-};
-const WRITERS: usize = 4;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -85,7 +59,7 @@ fn main() -> ExitCode {
         return kvstore_cli::main(MEMBER, &words[1..]);
     }
     let arguments = Arguments::parse();
-    let run = || Isolation::Mounts.enter().and_then(|()| dispatch(&arguments));
+    let run = || Isolation::Mounts.enter().and_then(|()| store(&arguments));
     match arguments.recheck.run().unwrap_or_else(run) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
@@ -95,13 +69,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn dispatch(arguments: &Arguments) -> anyhow::Result<u8> {
-    match arguments.topology {
-        Some(topology) => plane(arguments, topology),
-        None => store(arguments),
-    }
-}
-
+/// Runs to the end and prints the report. Returns the exit code.
 fn store(arguments: &Arguments) -> anyhow::Result<u8> {
     let mut workload = Options::from_seed(1, usize::from(arguments.members)).workload;
     workload.change("etcd=3,kubernetes=3,leases=2,watchers=2,pace-ms=5,transfers=1,compactions=1")?;
@@ -111,7 +79,7 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
         seed: arguments.seed,
         program: program(arguments.program.as_deref())?,
         members: usize::from(arguments.members),
-        trouble: trouble(arguments, 2_500)?,
+        trouble: trouble(arguments)?,
         workload,
         failures: arguments.failures.clone(),
         base: directory.path().to_owned(),
@@ -120,48 +88,14 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
         "seed {}, {} members, {:?} of trouble, workload [{}]",
         plan.seed, plan.members, plan.trouble.duration, plan.workload
     );
-    conclude(arguments, directory.path(), run(plan))
-}
-
-fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
-    let mut workload = USERS;
-    workload.change(arguments.workload.as_deref().unwrap_or_default())?;
-    let beside = std::env::current_exe()?.with_file_name("trireme");
-    let directory = tempfile::tempdir()?;
-    let plan = planes::Plan {
-        seed: arguments.seed,
-        program: arguments.program.as_ref().map_or(beside, PathBuf::from),
-        topology,
-        nodes: arguments.nodes,
-        trouble: trouble(arguments, 5_000)?,
-        workload,
-        writers: WRITERS,
-        kubectl: !arguments.no_kubectl,
-        base: directory.path().to_owned(),
-    };
-    println!(
-        "seed {}, {topology} with {} nodes, {:?} of trouble, workload [{}]",
-        plan.seed, plan.nodes, plan.trouble.duration, plan.workload
-    );
-    conclude(arguments, directory.path(), planes::run(plan))
-}
-
-/// Runs to the end and prints the report. Returns the exit code.
-fn conclude(
-    arguments: &Arguments,
-    directory: &Path,
-    running: impl Future<Output = anyhow::Result<Report>>,
-) -> anyhow::Result<u8> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let local = tokio::task::LocalSet::new();
-    let report = runtime.block_on(local.run_until(running));
+    let report = runtime.block_on(run(plan));
     if let Some(logs) = &arguments.logs {
-        keep_logs(directory, logs)?;
+        keep_logs(directory.path(), logs)?;
     }
     let report = report?;
     println!("{report}");
     // Watchers of an aborted run still hold their connections.
-    drop(local);
     runtime.shutdown_background();
     Ok(report.violation.map_or(0, |found| found.class.exit_code()))
 }
@@ -177,19 +111,19 @@ fn program(text: Option<&str>) -> anyhow::Result<Vec<String>> {
     Ok(text.split_whitespace().map(str::to_owned).collect())
 }
 
-fn trouble(arguments: &Arguments, usual_pace_ms: u64) -> anyhow::Result<Trouble> {
+fn trouble(arguments: &Arguments) -> anyhow::Result<Trouble> {
     let kinds = arguments.faults.as_deref().map(|text| {
         let names = text.split(',').filter(|name| !name.is_empty() && *name != "none");
         names.map(str::parse).collect::<Result<_, _>>()
     });
     Ok(Trouble {
         duration: Duration::from_secs(arguments.seconds),
-        pace: Duration::from_millis(arguments.fault_pace_ms.unwrap_or(usual_pace_ms)),
+        pace: Duration::from_millis(arguments.fault_pace_ms),
         kinds: kinds.transpose().map_err(anyhow::Error::msg)?,
     })
 }
 
-fn keep_logs(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {
+fn keep_logs(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let path = entry?.path();

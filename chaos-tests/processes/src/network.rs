@@ -6,15 +6,11 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use support::{BoxedIo, Env, Listener, Network, Random, TokioNetwork};
-use trireme_tls::ClientTls;
-
-/// The port on which the store listens for clients.
-const STORE: &str = "2379";
 
 /// Returns a source of environments for clients.
-pub fn environments(seed: u64, names: &[&'static str], store_tls: Option<ClientTls>) -> impl Fn() -> Env {
+pub fn environments(seed: u64, names: &[&'static str]) -> impl Fn() -> Env {
     let names = names.to_vec();
-    let net = Arc::new(Named { names, store_tls });
+    let net = Arc::new(Named { names });
     let random = Random::seeded(seed);
     move || Env {
         net: net.clone(),
@@ -27,9 +23,6 @@ pub fn environments(seed: u64, names: &[&'static str], store_tls: Option<ClientT
 struct Named {
     /// The names of the machines, by number.
     names: Vec<&'static str>,
-    /// The certificates for a store that requires TLS.
-    /// The recorders use plain connections and know nothing about it.
-    store_tls: Option<ClientTls>,
 }
 
 #[async_trait]
@@ -42,11 +35,7 @@ impl Network for Named {
         }
         let place = self.names.iter().position(|known| *known == name);
         let found = format!("{}:{port}", address(place.ok_or_else(unknown)?));
-        let stream = TokioNetwork.connect(&found).await?;
-        match &self.store_tls {
-            Some(tls) if port == STORE => tls.connect(&found, stream).await,
-            _ => Ok(stream),
-        }
+        TokioNetwork.connect(&found).await
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {

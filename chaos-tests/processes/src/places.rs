@@ -18,8 +18,6 @@ use test_harness::{Daemons, StoreMember};
 
 /// The name of both ends of this program's link.
 const CLIENTS: &str = "clients";
-/// Sets the host name of the machine and then runs the program.
-const WITH_HOST_NAME: &str = r#"echo "$0" > /proc/sys/kernel/hostname && exec "$@""#;
 /// The size of each machine's disk in MiB.
 const DISK_MIB: usize = 256;
 /// The name of the file that fills a disk.
@@ -28,22 +26,6 @@ const FILLER: &str = "filler";
 /// The address of a machine, by its number from 0.
 pub fn address(place: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 213, 0, place as u8 + 1)
-}
-
-/// Gives this program the address that ends in `number`.
-pub fn add_own_address(number: u8) -> anyhow::Result<Ipv4Addr> {
-    let address = Ipv4Addr::new(10, 213, 0, number);
-    ip(&format!("address add {address}/24 dev {CLIENTS}"))?;
-    Ok(address)
-}
-
-/// A process of a machine.
-pub struct Launch {
-    pub place: usize,
-    /// The name of the log file.
-    pub name: String,
-    /// The program and its arguments.
-    pub words: Vec<String>,
 }
 
 /// All machines.
@@ -66,7 +48,7 @@ impl Places {
         switch
             .namespace
             .ip(&format!("link set {CLIENTS} master {BRIDGE} up"))?;
-        add_own_address(254)?;
+        ip(&format!("address add 10.213.0.254/24 dev {CLIENTS}"))?;
         let mut namespaces = Vec::new();
         for (place, name) in names.iter().enumerate() {
             let namespace = Namespace::create(name)?;
@@ -89,38 +71,39 @@ impl Places {
         })
     }
 
-    /// Starts a process on its machine, unless it runs.
-    pub fn start(&self, launch: &Launch, daemons: &mut Daemons) -> anyhow::Result<()> {
-        if daemons.pid(&launch.name).is_some() {
+    /// Starts a machine's member, unless it runs. `words` are the program and its arguments.
+    pub fn start(&self, place: usize, words: &[String], daemons: &mut Daemons) -> anyhow::Result<()> {
+        let name = self.names[place];
+        if daemons.pid(name).is_some() {
             return Ok(());
         }
-        let mut command = self.namespaces[launch.place].command("unshare");
-        command.args(["--uts", "sh", "-c", WITH_HOST_NAME, self.names[launch.place]]);
-        command.args(&launch.words);
-        daemons.spawn(&launch.name, command.get_program(), command.get_args())
+        let mut command = self.namespaces[place].command(&words[0]);
+        command.args(&words[1..]);
+        daemons.spawn(name, command.get_program(), command.get_args())
     }
 
-    /// Returns etcd's flags for a machine's member of a store that is on the machines `all`.
-    pub fn store_flags(&self, place: usize, scheme: &str, all: &[usize]) -> Vec<String> {
-        let member = |&place: &usize| StoreMember {
+    /// Returns etcd's flags for a machine's member.
+    pub fn store_flags(&self, place: usize) -> Vec<String> {
+        let member = |place: usize| StoreMember {
             name: self.names[place].to_owned(),
             address: (address(place), 2379).into(),
             peer_port: 2380,
             data: self.data(place).display().to_string(),
         };
-        member(&place).flags(scheme, &Vec::from_iter(all.iter().map(member)))
+        let all: Vec<StoreMember> = (0..self.names.len()).map(member).collect();
+        all[place].flags("http", &all)
     }
 
     pub fn names(&self) -> &[&'static str] {
         &self.names
     }
 
-    pub fn disk(&self, place: usize) -> PathBuf {
+    fn disk(&self, place: usize) -> PathBuf {
         self.base.join(self.names[place])
     }
 
     /// The data directory on a machine's disk.
-    pub fn data(&self, place: usize) -> PathBuf {
+    fn data(&self, place: usize) -> PathBuf {
         self.disk(place).join("data")
     }
 

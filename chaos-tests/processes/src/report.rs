@@ -18,22 +18,6 @@ pub struct Report {
     pub summary: String,
 }
 
-impl Report {
-    /// `stall` is the longest time without a write although enough machines were healthy, and its start.
-    pub(crate) fn check_progress(
-        &mut self,
-        promise: &'static str,
-        stall: (Duration, Duration),
-        bound: Duration,
-    ) {
-        let (length, from) = stall;
-        if self.violation.is_none() && length > bound {
-            let what = format!("no write was acknowledged for {length:.1?} from {from:.1?} on");
-            self.violation = Some(Violation::liveness(promise, what));
-        }
-    }
-}
-
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for fault in &self.past {

@@ -3,14 +3,14 @@
 use crate::faults::{self, Faults, POLL_INTERVAL, Trouble};
 use crate::figures::Figures;
 use crate::network::environments;
-use crate::places::{Launch, Places};
+use crate::places::Places;
 use crate::report::Report;
 use chaos_store::client::Client;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::{self, Report as ObserverReport};
 use chaos_store::stage::RunState;
 use chaos_store::workload::{OperatorTasks, etcd_user, kubernetes_user, lease_holder, operator, watcher};
-use chaos_store::{MEMBER_NAMES, Recording, Workload, check_history};
+use chaos_store::{MEMBER_NAMES, Recording, Violation, Workload, check_history};
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -47,21 +47,19 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     history::count_real_time();
     let names = &MEMBER_NAMES[..plan.members];
-    let env = environments(plan.seed, names, None);
-    let all = Vec::from_iter(0..plan.members);
-    let layout = faults::layout(names, &all, &[]);
+    let env = environments(plan.seed, names);
+    let layout = faults::layout(names);
     let steps = plan.trouble.plan(plan.seed, &layout)?;
     let places = Places::create(&plan.base, names)?;
-    let launch = |&place: &usize| {
+    let command = |place: usize| {
         let mut words = plan.program.clone();
         words.extend(["--log-level=warn", "--snapshot-count=2000"].map(String::from));
-        words.extend(places.store_flags(place, "http", &all));
-        let name = names[place].to_owned();
-        Launch { place, name, words }
+        words.extend(places.store_flags(place));
+        words
     };
     let history = History::default();
     let run_state = RunState::default();
-    let faults = Faults::start(&places, all.iter().map(launch).collect(), &run_state)?;
+    let faults = Faults::start(&places, (0..plan.members).map(command).collect(), &run_state)?;
     let findings = ObserverReport::default();
     let mut observing = std::pin::pin!(observer::observe(
         env(),
@@ -102,11 +100,11 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
             }
         }
     }
-    report.check_progress(
-        "a healthy majority accepts writes",
-        figures.longest_refusal,
-        MAX_STALL,
-    );
+    let (stall, from) = figures.longest_refusal;
+    if report.violation.is_none() && stall > MAX_STALL {
+        let what = format!("no write was acknowledged for {stall:.1?} from {from:.1?} on");
+        report.violation = Some(Violation::liveness("a healthy majority accepts writes", what));
+    }
     report.figures = figures.to_string();
     report.summary = format!("({healed_in:.1?} to heal): {work}, revision {revision}");
     Ok(report)

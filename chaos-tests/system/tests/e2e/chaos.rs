@@ -1,6 +1,7 @@
 //! `trireme chaos run` on a cluster in three regions.
 //! One cluster serves all checks, because starting it takes longest.
 
+mod control_plane;
 mod everyday;
 mod workloads;
 
