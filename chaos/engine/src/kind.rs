@@ -79,11 +79,6 @@ impl Kind {
         matches!(self, Self::KillAll | Self::Roll).then_some(self)
     }
 
-    /// The name under which an earlier release knows this kind.
-    fn alias(self) -> Option<&'static str> {
-        (self == Self::Delay).then_some("slow")
-    }
-
     fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -123,9 +118,7 @@ impl FromStr for Kind {
     type Err = UnknownKind;
 
     fn from_str(text: &str) -> Result<Self, UnknownKind> {
-        let found = Self::ALL
-            .into_iter()
-            .find(|kind| kind.name() == text || kind.alias() == Some(text));
+        let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
         found.ok_or_else(|| UnknownKind {
             name: text.to_owned(),
         })

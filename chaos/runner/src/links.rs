@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_an_earlier_release_is_read() {
+    fn a_saved_list_without_lossy_links_is_read() {
         let text = r#"{"cut":[{"from":"a","to":null}],"slow":[[{"from":null,"to":"a"},{"rate":"1mbit","milliseconds":null}]]}"#;
         let links: Links = serde_json::from_str(text).expect("a list");
         assert_eq!(links.describe()[1], "delay from all machines to a: 1mbit");

@@ -5,7 +5,7 @@ use super::workloads::Workloads;
 use crate::cluster::{Access, Cluster, Connector, Inventory};
 use crate::commands::Commands;
 use crate::drain::Drains;
-use crate::links::{CONTROL_PLANE, Links};
+use crate::links::Links;
 use crate::pod_faults::Onset;
 use anyhow::{Context as _, ensure};
 use chaos_engine::{Duty, Effect, Leaders, Plan, Pod, Pods};
@@ -83,12 +83,12 @@ impl<'a> Machines<'a> {
             .iter()
             .map(|machine| machine.name.clone())
             .collect();
-        let mut of_store = Vec::new();
-        let mut of_leases = Vec::new();
+        let mut member_watches = Vec::new();
+        let mut lease_watches = Vec::new();
         for (index, machine) in self.inventory.hosts.iter().enumerate() {
             let sightings = self.sightings.clone();
             if let Some(endpoint) = machine.store.clone() {
-                of_store.push(watch_member(
+                member_watches.push(watch_member(
                     Arc::clone(&store),
                     index,
                     endpoint,
@@ -97,11 +97,11 @@ impl<'a> Machines<'a> {
             }
             if let Some(server) = &machine.api {
                 let client = self.access.client_of(server)?;
-                of_leases.push(watch_leases(client, index, names.clone(), sightings));
+                lease_watches.push(watch_leases(client, index, names.clone(), sightings));
             }
         }
         Ok(async move {
-            tokio::join!(join_all(of_store), join_all(of_leases));
+            tokio::join!(join_all(member_watches), join_all(lease_watches));
         })
     }
 
@@ -285,8 +285,11 @@ impl LeaderObservations {
     fn leaders(&self) -> Leaders {
         let all = self.0.lock();
         let latest = |duty: Duty| {
-            let of_duty = all.iter().filter(|sighting| sighting.duty == duty);
-            Some((duty, of_duty.max_by_key(|sighting| sighting.recency)?.leader?))
+            let duty_sightings = all.iter().filter(|sighting| sighting.duty == duty);
+            Some((
+                duty,
+                duty_sightings.max_by_key(|sighting| sighting.recency)?.leader?,
+            ))
         };
         Duty::ALL.into_iter().filter_map(latest).collect()
     }
@@ -325,13 +328,10 @@ async fn watch_leases(client: kube::Client, index: usize, names: Vec<String>, si
                 .and_then(Result::ok);
             let said = lease.and_then(|lease| {
                 let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
-                // A holder identity is a server's name with a suffix. Earlier releases run `control-plane`
-                // under the host's name. It is the only candidate, so it matches any holder.
+                // A holder identity is a server's name with a suffix.
                 let leader = holder.and_then(|holder| {
                     let host = holder.rsplit_once('_').map_or(&*holder, |(host, _)| host);
-                    names
-                        .iter()
-                        .position(|name| name == host || name == CONTROL_PLANE)
+                    names.iter().position(|name| name == host)
                 });
                 Some((lease.metadata.resource_version?.parse().ok()?, leader))
             });

@@ -402,10 +402,10 @@ faults:
     }
 
     #[test]
-    fn a_scenario_takes_patterns_and_released_names() {
+    fn a_scenario_takes_patterns() {
         let text = "
 faults:
-- {fault: slow, target: node, for: 5s}
+- {fault: delay, target: node, for: 5s}
 - {fault: roll, overlap: 1s, for: 4s}
 - {fault: kill-all, for: 1s}
 ";

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sandbox_that_an_earlier_release_has_recorded_is_read() {
+    fn a_saved_sandbox_without_further_shims_is_read() {
         let own = Identity::from_pid(std::process::id().cast_signed()).unwrap();
         let recorded = json!({"name": "default/db", "uid": "1", "pause": own, "shim": own});
         let sandbox: Sandbox = serde_json::from_value(recorded).unwrap();
