@@ -110,7 +110,7 @@ impl Pattern {
         parse::parse(text).map(|machine| Self(Dialect::Go(machine)))
     }
 
-    /// Compiles a pattern of a stored object. Earlier releases accepted the dialect of the `regex` crate, so
+    /// Compiles a pattern of a stored object. Stored objects may use the dialect of the `regex` crate, so
     /// a pattern that is valid only there keeps that meaning.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! State files.
 //!
+//! A checksum tells a damaged file from an absent one, so that damage is never taken for a first start.
+//!
 //! A checkpoint is JSON, followed by one line with its CRC-32C. That line has a space for each 0 bit and a
 //! tab for each 1 bit. So every JSON reader skips it, also an earlier release after a rollback. A file
 //! without the line is read unchecked, because earlier releases wrote none.

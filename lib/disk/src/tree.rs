@@ -5,7 +5,8 @@
 //! - A mount is never entered. The kernel tells which mount an open directory belongs to; paths
 //!   aren't compared.
 //! - A tree of any depth needs a fixed amount of stack and descriptors.
-//!   `std::fs::remove_dir_all` recurses, and a stack overflow ends the process.
+//!   `std::fs::remove_dir_all` recurses, and a stack overflow ends the process. Clippy forbids it, so
+//!   this is the one way to delete a tree.
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, StatxFlags, openat, statx, unlinkat};
 use rustix::io::Errno;

@@ -1,5 +1,8 @@
 //! A cluster's identity, and the clusters that it was restored from.
 //!
+//! The record is in the store. Agents, cluster files and the prefixes of buckets check it, so that none of them
+//! takes a restored copy for the original.
+//!
 //! A cluster that was never restored has no record. Its id comes from the uid of its namespace `kube-system`,
 //! which can't be deleted. So a cluster of an earlier release has the same id as its backups.
 

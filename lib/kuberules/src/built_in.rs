@@ -2,6 +2,9 @@
 //!
 //! The list is an annotation of the Namespace `kube-system`. That object can't be deleted, it exists before
 //! any component has a permission, nodes may read it, and the roles `admin` and `edit` can't change it.
+//!
+//! While a component doesn't know the list, it changes nothing: a guess could set a part up against its
+//! replacement, or remove one that is in use.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::fmt;

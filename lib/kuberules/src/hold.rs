@@ -1,4 +1,6 @@
 //! The hold on the namespaces of a restored copy, whose workloads would otherwise act on the original's data.
+//!
+//! The scheduler leaves the pods of a held namespace pending, and admission refuses every other way onto a node.
 
 /// No pod starts in a namespace that has this label, whatever its value is.
 pub const LABEL: &str = "trireme.io/held";

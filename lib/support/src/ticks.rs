@@ -2,6 +2,9 @@
 //!
 //! Writers renew at a tick, and a store that expects them delays its sync until all have arrived. Nothing
 //! depends on that: with clocks that differ or jump, each write has its own sync, and none comes later.
+//!
+//! Only the nodes of a small cluster renew at ticks. In a large one, they would arrive as a burst, and its
+//! store is never idle anyway.
 
 use jiff::Timestamp;
 use std::time::Duration;

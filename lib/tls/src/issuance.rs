@@ -1,4 +1,6 @@
 //! The dates of a new certificate. The clock that gives them may be wrong, and the certificate outlives that.
+//!
+//! So a certificate's validity can start with that of its CA, and its serial number states the time of issue.
 
 use jiff::{SignedDuration, Timestamp};
 

@@ -19,7 +19,7 @@ pub(super) fn new(public_key: &[u8], now: Timestamp) -> Vec<u8> {
     bytes.take(BYTES).collect()
 }
 
-/// Returns when a certificate was issued. For one of another issuer or an earlier release, that is the start
+/// Returns when a certificate was issued. For one whose serial number has no time, that is the start
 /// of its validity.
 pub(super) fn issued_at(certificate: &X509Certificate<'_>) -> Timestamp {
     let from =

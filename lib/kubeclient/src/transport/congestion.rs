@@ -1,5 +1,8 @@
 //! Tells a slow control plane from a slow server. When all servers are slow, another connection only adds a
 //! handshake to their work.
+//!
+//! So a client then keeps a slow connection for a while, and longer in a large cluster. There, watches also stay
+//! on a server that is only slow, because moving them all would overload the next one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
