@@ -53,7 +53,7 @@ pub(crate) fn measure(changes: &[Change], incidents: &[Incident], machines: &[Ma
     let nodes = machines.iter().filter(|machine| machine.roles == [Role::Agent]);
     let nodes: Vec<&str> = nodes.map(|node| node.name).collect();
     // A control plane works without its nodes.
-    let of_the_plane = |incident: &Incident| incident.members.iter().any(|member| !nodes.contains(member));
+    let hits_the_plane = |incident: &Incident| incident.members.iter().any(|member| !nodes.contains(member));
     for incident in incidents {
         let Some(machine) = incident.takes_away(AWAY) else {
             continue;
@@ -69,7 +69,7 @@ pub(crate) fn measure(changes: &[Change], incidents: &[Incident], machines: &[Ma
         let does = |role| with_role(machines, role).contains(&machine);
         let others = |role| with_role(machines, role).len() > usize::from(does(role));
         let replaced = |role| does(role) && others(role);
-        if is_alone(incident, incidents, PATIENCE, of_the_plane) {
+        if is_alone(incident, incidents, PATIENCE, hits_the_plane) {
             if replaced(Role::Store) && incident.leader == Some(machine) {
                 found.add("store-leader", lost.until(next_revision(&lost)));
             }

@@ -71,7 +71,7 @@ impl NodeHardware {
         }
     }
 
-    /// Begins or ends one of [`FaultKind::OF_NODES`].
+    /// Begins or ends one of [`FaultKind::NODE_FAULTS`].
     pub(crate) fn set_fault(&self, kind: FaultKind, is_active: bool, random: &Random) {
         let mut behaviour = self.runtime.behaviour();
         match kind {

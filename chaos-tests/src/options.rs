@@ -101,7 +101,7 @@ impl Options {
         let editors = usize::try_from(one_of(&[0, 2, 4])).unwrap_or(0);
         faults.extend(draw(&random, FaultKind::STALLS, &[0, 0, 0, 0, 0, 1]));
         faults.extend(draw(&random, FaultKind::CLOCKS, &[0, 0, 0, 0, 1, 2]));
-        faults.extend(draw(&random, FaultKind::OF_NODES, &[0, 0, 0, 1, 2]));
+        faults.extend(draw(&random, FaultKind::NODE_FAULTS, &[0, 0, 0, 1, 2]));
         let mut kinds = TenantKind::value_variants().to_vec();
         kinds.retain(|kind| *kind != TenantKind::Applications);
         kinds.sort_by_cached_key(|_| random.u64());

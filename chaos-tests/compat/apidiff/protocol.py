@@ -215,9 +215,9 @@ def _compare_patches(run: Run, deployments: str) -> None:
     run.both("POST", deployments, CASES["patched"])
     path = deployments + "/patched?dryRun=All"
     known = run.compare("(protocol)", "patch directive", "unchanged", Request("PATCH", path, {}, MERGE))
-    of_pods = [{"spec": {"template": {"spec": patch}}} for patch in CASES["strategic patches of the pod"]]
+    pod_patches = [{"spec": {"template": {"spec": patch}}} for patch in CASES["strategic patches of the pod"]]
     for media_type, patches in [
-        (STRATEGIC, CASES["strategic patches"] + of_pods),
+        (STRATEGIC, CASES["strategic patches"] + pod_patches),
         (JSON_PATCH, CASES["JSON patches"]),
     ]:
         for patch in patches:

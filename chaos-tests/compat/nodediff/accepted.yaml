@@ -6,7 +6,7 @@
 - reason: The cgroups of pods are below one that is named after the node, so that nodes can share a machine.
   key: cgroup_parent$
   apart_from: /trireme-\$NODE
-- reason: A container's hash is that of earlier releases, so that an upgrade restarts nothing.
+- reason: A container's hash is the one that running pods of 0.4.0 have, so that an upgrade restarts nothing.
   key: io\.kubernetes\.container\.hash$
   apart_from: '[0-9a-f]+'
 - reason: A pod's directory has no `plugins`. By that the agent knows a kubelet's directories, and never deletes them.

@@ -25,7 +25,7 @@ pub struct CpuTime {
     processes: usize,
     coarse: f64,
     /// The exact time of the threads that exist.
-    of_threads: f64,
+    threads_time: f64,
 }
 
 impl CpuTime {
@@ -38,14 +38,17 @@ impl CpuTime {
             .filter_map(|text| sum_of_fields(&text, &[0]));
         Ok(Self {
             processes: pids.len(),
-            of_threads: nanoseconds.sum::<f64>() / 1e9,
+            threads_time: nanoseconds.sum::<f64>() / 1e9,
             coarse: cpu_seconds(pids)?,
         })
     }
 
     /// The threads' times count if they agree with the coarse ones. They don't if a busy thread has ended.
     pub fn seconds_since(&self, earlier: &Self) -> f64 {
-        let (exact, coarse) = (self.of_threads - earlier.of_threads, self.coarse - earlier.coarse);
+        let (exact, coarse) = (
+            self.threads_time - earlier.threads_time,
+            self.coarse - earlier.coarse,
+        );
         let resolution = 2.0 * self.processes as f64 / TICKS_PER_SECOND;
         match exact > 0.0 && (exact - coarse).abs() <= resolution {
             true => exact,
@@ -165,10 +168,10 @@ mod tests {
 
     #[test]
     fn the_time_of_a_thread_that_has_ended_still_counts() {
-        let time = |coarse, of_threads| CpuTime {
+        let time = |coarse, threads_time| CpuTime {
             processes: 1,
             coarse,
-            of_threads,
+            threads_time,
         };
         assert_eq!(time(4.0, 4.0078125).seconds_since(&time(4.0, 4.0)), 0.0078125);
         assert_eq!(time(5.0, 4.5).seconds_since(&time(4.0, 4.0)), 1.0);

@@ -13,9 +13,9 @@ pub(super) fn pods(lost: &Lost, found: &mut Failovers) {
     for (key, set) in &sets.0 {
         let wanted = replicas(set);
         let uid = text(set, "/metadata/uid");
-        let of_it = pods.0.values().filter(|pod| is_of(pod, uid) && counts(pod));
-        let bound = of_it.clone().filter(|pod| !node(pod).is_empty()).count();
-        let was_hit = of_it.clone().any(|pod| node(pod) == lost.machine);
+        let its_pods = pods.0.values().filter(|pod| is_of(pod, uid) && counts(pod));
+        let bound = its_pods.clone().filter(|pod| !node(pod).is_empty()).count();
+        let was_hit = its_pods.clone().any(|pod| node(pod) == lost.machine);
         if wanted > 0 && bound == wanted && was_hit && is_left_alone(lost, key, wanted) {
             found.add("node", lost.until(replaced(lost, &pods, uid, wanted)));
         }
@@ -26,8 +26,8 @@ pub(super) fn pods(lost: &Lost, found: &mut Failovers) {
 fn is_left_alone(lost: &Lost, key: &str, wanted: usize) -> bool {
     let until = lost.incident.began + NODE_AWAY;
     let soon = lost.after.iter().take_while(|change| change.at <= until);
-    let mut of_it = soon.filter(|change| change.key == key);
-    of_it.all(|change| {
+    let mut its_changes = soon.filter(|change| change.key == key);
+    its_changes.all(|change| {
         let after = change.after.as_ref();
         after.is_some_and(|set| replicas(set) == wanted)
     })

@@ -56,13 +56,13 @@ fn check_availability(
     if number(deployment, "/status/observedGeneration") != generation {
         return Ok(());
     }
-    let of_this = |object: &&Value| text(object, "/metadata/labels/app") == app;
-    let all = sets.0.values().filter(of_this);
+    let belongs_to_it = |object: &&Value| text(object, "/metadata/labels/app") == app;
+    let all = sets.0.values().filter(belongs_to_it);
     let held: i64 = all.map(|set| number(set, "/spec/replicas")).sum();
     let available = pods
         .0
         .values()
-        .filter(of_this)
+        .filter(belongs_to_it)
         .filter(|pod| is_available(pod))
         .count();
     let available = i64::try_from(available).unwrap_or(i64::MAX);

@@ -166,7 +166,7 @@ impl FaultKind {
     pub const TRIALS: [Self; 3] = [Self::SlowDisks, Self::HungDisks, Self::SlowSnapshot];
 
     /// Kinds that hit the nodes of a cluster.
-    pub const OF_NODES: [Self; 3] = [Self::NodeDisk, Self::RuntimeDown, Self::RuntimeHangs];
+    pub const NODE_FAULTS: [Self; 3] = [Self::NodeDisk, Self::RuntimeDown, Self::RuntimeHangs];
 
     /// Whether the fault waits until every member serves, which only the store's own worlds observe.
     pub fn is_for_stores_only(self) -> bool {
@@ -200,7 +200,7 @@ impl FaultKind {
             .chain(Self::STALLS)
             .chain(Self::CLOCKS)
             .chain(Self::TRIALS)
-            .chain(Self::OF_NODES)
+            .chain(Self::NODE_FAULTS)
             .find(|kind| kind.to_string() == name)
     }
 

@@ -52,7 +52,7 @@ struct Fault {
 /// Called with the name of a member that has crashed.
 pub type OnCrash = Box<dyn Fn(&str)>;
 
-/// Called with a node, one of [`FaultKind::OF_NODES`], and whether that fault is active from now on.
+/// Called with a node, one of [`FaultKind::NODE_FAULTS`], and whether that fault is active from now on.
 type OnNodeFault = Box<dyn Fn(&str, FaultKind, bool)>;
 
 /// The hosts that faults may hit.
@@ -185,7 +185,7 @@ impl Faults {
         self
     }
 
-    /// Lets [`FaultKind::OF_NODES`] hit these hosts.
+    /// Lets [`FaultKind::NODE_FAULTS`] hit these hosts.
     /// `switch` gets the host, the kind and whether it is active from now on.
     pub fn with_nodes(
         mut self,
@@ -413,7 +413,7 @@ impl Faults {
         if FaultKind::TRIALS.contains(&kind) {
             return self.begin_trial(kind, sim.elapsed());
         }
-        if FaultKind::OF_NODES.contains(&kind) && self.nodes.is_empty() {
+        if FaultKind::NODE_FAULTS.contains(&kind) && self.nodes.is_empty() {
             return;
         }
         let until = sim.elapsed() + self.duration_of(kind);

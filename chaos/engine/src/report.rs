@@ -317,8 +317,8 @@ fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
         .iter()
         .find(|series| series.source == Source::Writes);
     let gaps = writes.map(|series| series.gaps(record.end)).unwrap_or_default();
-    let of_application = || record.series_from(Source::Application);
-    let outages = of_application().flat_map(|series| {
+    let application_series = || record.series_from(Source::Application);
+    let outages = application_series().flat_map(|series| {
         let causes = |outage| promises::causes(series.onset(outage), &record.incidents).1;
         series
             .outages(record.end)
@@ -356,13 +356,13 @@ fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
                 to: until,
             },
             write_gap: longest(gaps),
-            outage: of_application()
+            outage: application_series()
                 .next()
                 .map(|_| longest(outages.iter().filter_map(is_caused))),
             recovery: incident
                 .recovered
                 .map(|recovered| recovered.saturating_sub(until)),
-            successes: of_application()
+            successes: application_series()
                 .filter_map(|series| application::Share::new(series, incident, record, false).percent())
                 .min_by(f64::total_cmp),
             without_effect: incident.without_effect.clone(),

@@ -4,7 +4,7 @@ use serde::{Serialize, Serializer};
 use std::time::Duration;
 
 /// The maximum length of a run. It is limited because a run keeps every attempt in memory.
-pub(crate) const MAX_RUN_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const MAX_RUN_DURATION: Duration = Duration::from_hours(24);
 
 /// The time between two moments.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]

@@ -36,7 +36,7 @@ use tokio::time::sleep;
 use trireme_host::output::explain;
 
 /// In a longer run, the editors are slower. Checking their calls takes the square of their number.
-const FULL_SPEED_DURATION: Duration = Duration::from_secs(5 * 60);
+const FULL_SPEED_DURATION: Duration = Duration::from_mins(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which the scheduler must learn of a cordon, on a busy machine.
 const CORDON_GRACE_PERIOD: Duration = Duration::from_secs(5);

@@ -174,13 +174,13 @@ impl Workload {
 
 /// Adds up the waits that a pod declares. A grace period counts as far as it exceeds the default of 30 s.
 fn start_time(template: &Value, min_ready_seconds: i64) -> Duration {
-    let of_container = |container: &Value| {
+    let probing_time = |container: &Value| {
         let startup = |field: &str| number(container, &format!("/startupProbe/{field}"));
         let probing = startup("initialDelaySeconds") + startup("periodSeconds") * startup("failureThreshold");
         probing.max(number(container, "/readinessProbe/initialDelaySeconds"))
     };
-    let containers = items(template, "/spec/containers").iter().map(of_container).max();
-    let sidecars = items(template, "/spec/initContainers").iter().map(of_container);
+    let containers = items(template, "/spec/containers").iter().map(probing_time).max();
+    let sidecars = items(template, "/spec/initContainers").iter().map(probing_time);
     let grace = (number(template, "/spec/terminationGracePeriodSeconds") - 30).max(0);
     let seconds = sidecars
         .chain(containers)

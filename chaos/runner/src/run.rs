@@ -226,8 +226,8 @@ async fn execute(
     };
     let report = Report::new(setting, layout, record, &durability, cut_short.as_deref());
     say(&format!("\n{report}"));
-    let of_work = async { namespaces::delete(&cluster.access()?.client, &namespace).await };
-    for error in [of_work.await, writes.clean_up(&durability).await]
+    let deleting_work = async { namespaces::delete(&cluster.access()?.client, &namespace).await };
+    for error in [deleting_work.await, writes.clean_up(&durability).await]
         .into_iter()
         .filter_map(Result::err)
     {

@@ -130,7 +130,7 @@ mod tests {
             assert_eq!(verdict(ours, theirs), Verdict::Passed);
         }
         for (ours, theirs) in [(1, 0), (27, 20), (60, 50)] {
-            assert!(matches!(verdict(ours, theirs), Verdict::Worse(_)), "{ours}");
+            std::assert_matches!(verdict(ours, theirs), Verdict::Worse(_), "{ours}");
         }
     }
 

@@ -120,11 +120,11 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         let pods = (step - deployments) * REPLICAS;
         let mut measured = meter.stop(running.take(pods).await?)?;
         if options.stock_components {
-            let of_components = (cpu_seconds(&components)? - before) * 1e6 / pods as f64;
-            let of_servers = measured["cpu_us"] - of_components;
+            let components_cpu = (cpu_seconds(&components)? - before) * 1e6 / pods as f64;
+            let servers_cpu = measured["cpu_us"] - components_cpu;
             measured.extend(figures([
-                ("components_cpu_us", of_components),
-                ("api_cpu_us", of_servers),
+                ("components_cpu_us", components_cpu),
+                ("api_cpu_us", servers_cpu),
             ]));
         }
         if options.informer {

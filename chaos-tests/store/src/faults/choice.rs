@@ -64,7 +64,7 @@ impl Faults {
             // Clients give up a silent connection after 5 s, and with it the requests that wait
             // in its socket.
             _ if FaultKind::CLOCKS.contains(&kind) => Duration::from_millis(self.random.below(200..5_000)),
-            _ if FaultKind::OF_NODES.contains(&kind) => {
+            _ if FaultKind::NODE_FAULTS.contains(&kind) => {
                 Duration::from_millis(self.random.below(2_000..45_000))
             }
             _ => self.any_duration(),
@@ -114,7 +114,7 @@ impl Faults {
                 let hits_leader = self.random.below(0..2) == 0;
                 vec![self.run_state.leader().filter(|_| hits_leader).unwrap_or(any)]
             }
-            _ if FaultKind::OF_NODES.contains(&kind) => vec![self.one_of(&self.nodes)],
+            _ if FaultKind::NODE_FAULTS.contains(&kind) => vec![self.one_of(&self.nodes)],
             _ => vec![self.one_of(&self.targets.victims)],
         }
     }

@@ -62,7 +62,7 @@ impl Trials {
         let mut first_round = Vec::from_iter(groups.into_values());
         // Most clients treat all errors alike, so the other two get one trial each.
         for error in [RequestError::Unavailable, RequestError::Reset] {
-            let of_step = |places: &Vec<ApiFault>| {
+            let step_faults = |places: &Vec<ApiFault>| {
                 let failing = places.iter().filter(|fault| fault.kind.fails_requests());
                 let mut failing = Vec::from_iter(failing.map(|fault| ApiFault {
                     error,
@@ -71,7 +71,7 @@ impl Trials {
                 failing.sort_by_cached_key(|_| random.u64());
                 failing.into_iter().take(MAX_WRITES / 2)
             };
-            let trial = Vec::from_iter(places.values().flat_map(of_step));
+            let trial = Vec::from_iter(places.values().flat_map(step_faults));
             first_round.extend((!trial.is_empty()).then_some(trial));
         }
         if kinds.contains(&ApiKind::Kill) && kinds.contains(&ApiKind::FailedRead) {
@@ -134,15 +134,15 @@ fn backoffs(kind: ApiKind) -> u8 {
 /// Returns trials that restart the operator at its first write in each step, and fail one of the things that it
 /// reads when it starts. If that is the list for a cache, the other caches are filled before this one.
 fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
-    let of_operator = || reference.entries.iter().filter(|entry| entry.is_of_operator);
-    let writes = of_operator().filter(|entry| entry.step > 0 && entry.is_stored_write());
+    let operator_entries = || reference.entries.iter().filter(|entry| entry.is_of_operator);
+    let writes = operator_entries().filter(|entry| entry.step > 0 && entry.is_stored_write());
     let steps = BTreeSet::from_iter(writes.map(|entry| entry.step));
     let trial = |(resource, name): (String, Option<String>)| {
         let faults = [
             (ApiKind::Kill, ApiTarget::Write(1)),
             (ApiKind::FailedRead, ApiTarget::Reads { resource, name }),
         ];
-        let of_step = |&step| {
+        let step_faults = |&step| {
             faults.clone().map(|(kind, target)| ApiFault {
                 kind,
                 step,
@@ -151,9 +151,9 @@ fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
                 error: RequestError::default(),
             })
         };
-        Vec::from_iter(steps.iter().flat_map(of_step))
+        Vec::from_iter(steps.iter().flat_map(step_faults))
     };
-    let at_start = of_operator().filter(|entry| entry.step == 0);
+    let at_start = operator_entries().filter(|entry| entry.step == 0);
     let (caches, others): (Vec<_>, Vec<_>) = BTreeSet::from_iter(at_start.filter_map(read_of))
         .into_iter()
         .partition(|(resource, name)| name.is_none() && reference.watched.contains(resource));
@@ -170,18 +170,18 @@ fn read_of(entry: &Entry) -> Option<(String, Option<String>)> {
 
 /// Returns the ways in which later steps can come while the operator reconciles this one, with so many `writes`.
 fn overtakings(reference: &Trace, step: usize, writes: usize) -> Vec<ApiTarget> {
-    let of_command = |step: usize| {
+    let command_entries = |step: usize| {
         let entries = reference.entries.iter();
         entries.filter(move |entry| entry.step == step && !entry.is_of_operator && entry.is_stored_write())
     };
-    let deletions = |step| of_command(step).filter(|entry| entry.request.verb.starts_with("delete"));
+    let deletions = |step| command_entries(step).filter(|entry| entry.request.verb.starts_with("delete"));
     // A step after a deletion may rely on the object being gone.
     if writes == 0 || step == reference.steps || deletions(step).next().is_some() {
         return Vec::new();
     }
     let mut pairs = BTreeSet::from([(1, step + 1), (writes, step + 1)]);
     // What an operator creates before its finalizer is left behind by an early deletion.
-    let creates = of_command(step).any(|entry| entry.status == Some(201));
+    let creates = command_entries(step).any(|entry| entry.status == Some(201));
     let deletion = (step + 1..=reference.steps).find(|later| creates && deletions(*later).next().is_some());
     pairs.extend(deletion.map(|by| (1, by)));
     let target = |(number, by)| ApiTarget::OvertakenWrite { number, by };
@@ -223,8 +223,8 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
             }
         }
         let mut read = BTreeSet::new();
-        let of_step = |entry: &&Entry| entry.step == step && entry.is_of_operator;
-        for (resource, name) in reference.entries.iter().filter(of_step).filter_map(read_of) {
+        let is_in_step = |entry: &&Entry| entry.step == step && entry.is_of_operator;
+        for (resource, name) in reference.entries.iter().filter(is_in_step).filter_map(read_of) {
             if read.insert((resource.clone(), name.clone())) {
                 add(&[ApiKind::FailedRead], ApiTarget::Reads { resource, name });
             }

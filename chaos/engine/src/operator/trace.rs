@@ -71,8 +71,12 @@ impl Trace {
     /// of these versions.
     pub fn has_passing_versions(&self) -> bool {
         let mut seen = BTreeSet::new();
-        let of_command = |entry: &&Entry| entry.step == self.steps && !entry.is_of_operator;
-        let mut written = self.entries.iter().filter(of_command).filter_map(Entry::written);
+        let is_from_command = |entry: &&Entry| entry.step == self.steps && !entry.is_of_operator;
+        let mut written = self
+            .entries
+            .iter()
+            .filter(is_from_command)
+            .filter_map(Entry::written);
         written.any(|object| !seen.insert(object))
     }
 }

@@ -218,7 +218,7 @@ pub(super) fn takes_node_away(step: &Step) -> bool {
 /// Whether an application that survives the loss of one node or pod has to survive both faults at once.
 fn may_overlap(first: &Step, second: &Step) -> bool {
     let hits = |step: &Step, is_such: fn(&Target) -> bool| step.groups.iter().flatten().all(is_such);
-    let of_plane = |step| {
+    let hits_plane = |step| {
         hits(step, |target| {
             matches!(
                 target,
@@ -226,11 +226,11 @@ fn may_overlap(first: &Step, second: &Step) -> bool {
             )
         })
     };
-    let of_node = |step| hits(step, |target| *target == Target::Node);
+    let hits_node = |step| hits(step, |target| *target == Target::Node);
     let is_harmless = |step: &Step| {
         step.fault.is_mild() && !matches!(step.fault, Fault::Loss(_) | Fault::Cpu | Fault::Memory)
     };
-    let are_apart = (of_plane(first) && of_node(second)) || (of_node(first) && of_plane(second));
+    let are_apart = (hits_plane(first) && hits_node(second)) || (hits_node(first) && hits_plane(second));
     matches!(first.start, Start::Rest(_))
         && [first, second]
             .iter()
@@ -248,7 +248,7 @@ mod tests {
     fn draw(seed: u64, minutes: u64) -> Draw {
         Draw {
             seed,
-            duration: Duration::from_secs(60 * minutes),
+            duration: Duration::from_mins(minutes),
             kinds: Kind::ALL
                 .into_iter()
                 .filter(|kind| *kind < Kind::Dns && *kind != Kind::Roll)
@@ -394,8 +394,8 @@ mod tests {
         for seed in 0..50 {
             let steps = application(seed, 10, &["pod:app=db", "node"]).steps;
             for fault in [Fault::Kill, Fault::Restart, Fault::Pause, Fault::Partition] {
-                let of_pods = |step: &&Step| step.fault == fault && step.pods().next().is_some();
-                let pods = BTreeSet::from_iter(steps.iter().filter(of_pods).map(|step| step.turn % 3));
+                let hits_pods = |step: &&Step| step.fault == fault && step.pods().next().is_some();
+                let pods = BTreeSet::from_iter(steps.iter().filter(hits_pods).map(|step| step.turn % 3));
                 assert_eq!(pods.len(), 3, "seed {seed}: {fault}");
             }
             let pauses = steps

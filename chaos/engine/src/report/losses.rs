@@ -168,13 +168,13 @@ fn detection_time(
     let hit = running.iter().filter(|(pod, state)| {
         !pod.is_of_system() && victims.contains(&state.node) || victims.contains(&pod.full_name())
     });
-    let of_pods = hit.map(|(pod, _)| pod.detection).max().unwrap_or_default();
+    let pod_detection = hit.map(|(pod, _)| pod.detection).max().unwrap_or_default();
     if incident
         .effects
         .iter()
         .all(|effect| matches!(effect, Effect::Pod(..)))
     {
-        return Some(of_pods);
+        return Some(pod_detection);
     }
     // Without a control plane, no pod leaves its Service.
     let is_lost = |machines: Vec<usize>, needed: usize| {
@@ -193,9 +193,9 @@ fn detection_time(
             .machines
             .iter()
             .all(|machine| layout.machines[*machine].node);
-    let of_nodes = match incident.fault {
+    let node_detection = match incident.fault {
         Fault::Kill | Fault::PowerCut | Fault::Cut if has_witness => timings.detection,
         _ => timings.detection.max(SILENT_NODE_PATIENCE),
     };
-    Some(of_pods.max(of_nodes + NODE_REACTION))
+    Some(pod_detection.max(node_detection + NODE_REACTION))
 }

@@ -68,20 +68,20 @@ pub fn evaluate(
     cut_short: Option<&str>,
 ) -> Vec<Promise> {
     let rules = &setting.rules;
-    let mut of_cluster = vec![writes_are_kept(record, durability)];
-    let mut of_application = Vec::new();
+    let mut cluster_promises = vec![writes_are_kept(record, durability)];
+    let mut application_promises = Vec::new();
     for series in &record.series {
         match series.source {
-            Source::Writes => of_cluster.push(is_available(rules, layout, record, series)),
+            Source::Writes => cluster_promises.push(is_available(rules, layout, record, series)),
             Source::Application => {
-                of_application.extend([
+                application_promises.extend([
                     is_available(rules, layout, record, series),
                     application::mostly_succeeds(rules, record, series),
                     application::recovers(rules, record, series),
                 ]);
                 if rules.min_success.is_none() {
-                    of_application.extend(losses::none_in_orderly_faults(rules, record, series));
-                    of_application.extend(losses::end_after_detection(
+                    application_promises.extend(losses::none_in_orderly_faults(rules, record, series));
+                    application_promises.extend(losses::end_after_detection(
                         rules,
                         setting.timings,
                         layout,
@@ -90,20 +90,20 @@ pub fn evaluate(
                     ));
                 }
             }
-            Source::Invariant => of_application.push(application::never_fails(record, series)),
-            Source::Workloads => of_application.push(application::is_as_ready(record, series)),
+            Source::Invariant => application_promises.push(application::never_fails(record, series)),
+            Source::Workloads => application_promises.push(application::is_as_ready(record, series)),
         }
     }
-    of_cluster.extend(record.findings.iter().map(from_finding));
-    of_cluster.push(recovers(rules, record));
+    cluster_promises.extend(record.findings.iter().map(from_finding));
+    cluster_promises.push(recovers(rules, record));
     let about = |subject, promises: Vec<Promise>| {
         promises.into_iter().map(move |promise| Promise {
             subject: Some(subject),
             ..promise
         })
     };
-    about(Subject::Cluster, of_cluster)
-        .chain(about(Subject::Application, of_application))
+    about(Subject::Cluster, cluster_promises)
+        .chain(about(Subject::Application, application_promises))
         .chain(about(Subject::Run, vec![is_complete(record, cut_short)]))
         .collect()
 }

@@ -74,19 +74,19 @@ fn identity(pod: &Value) -> PodIdentity {
 
 /// Each attempt of a probe of a container that hangs lasts until its timeout.
 fn detection(pod: &Value) -> Duration {
-    let of_probe = |probe: &Value| {
+    let probe_time = |probe: &Value| {
         let timeout = number(probe, "/timeoutSeconds");
         let attempts = number(probe, "/periodSeconds").max(timeout) * number(probe, "/failureThreshold");
         probe.is_object().then_some(attempts + timeout)
     };
     let grace = number(pod, "/spec/terminationGracePeriodSeconds");
-    let of_container = |container: &Value| {
-        of_probe(&container["readinessProbe"])
-            .or_else(|| Some(of_probe(&container["livenessProbe"])?.saturating_add(grace)))
+    let container_time = |container: &Value| {
+        probe_time(&container["readinessProbe"])
+            .or_else(|| Some(probe_time(&container["livenessProbe"])?.saturating_add(grace)))
     };
     let seconds = items(pod, "/spec/containers")
         .iter()
-        .filter_map(of_container)
+        .filter_map(container_time)
         .max();
     Duration::from_secs(seconds.unwrap_or(0).clamp(0, 86_400).unsigned_abs())
 }

@@ -133,13 +133,13 @@ fn chains(effect: PodEffect, ranges: &Ranges) -> String {
 fn partition(peer: &str, ranges: &Ranges) -> String {
     let family = |range: &str| if range.contains(':') { "ip6" } else { "ip" };
     // The first two addresses of a range are the node's own, from which probes and masqueraded clients come.
-    let of_nodes = ranges.pods.iter().filter_map(|range| {
+    let node_rules = ranges.pods.iter().filter_map(|range| {
         let first: IpAddr = range.split_once('/')?.0.parse().ok()?;
         let bits = if first.is_ipv4() { 31 } else { 127 };
         Some(format!("{} {peer} {first}/{bits} accept\n", family(range)))
     });
     let all = ranges.pods.iter().chain(&ranges.services);
-    of_nodes
+    node_rules
         .chain(all.map(|range| format!("{} {peer} {range} counter name met drop\n", family(range))))
         .collect()
 }

@@ -73,8 +73,8 @@ impl Pressure {
 fn containers(sandbox: &Sandbox, controller: &str) -> BTreeMap<PathBuf, Vec<Identity>> {
     let mut containers = BTreeMap::<_, Vec<_>>::new();
     for process in sandbox.containers() {
-        let of_shim = process.parent().and_then(|shim| cgroup(shim, controller));
-        if let Some(own) = cgroup(process, controller).filter(|own| Some(own) != of_shim.as_ref()) {
+        let shim_cgroup = process.parent().and_then(|shim| cgroup(shim, controller));
+        if let Some(own) = cgroup(process, controller).filter(|own| Some(own) != shim_cgroup.as_ref()) {
             containers.entry(own).or_default().push(process);
         }
     }
@@ -123,8 +123,8 @@ fn directory(listed: &str, controller: &str) -> Option<PathBuf> {
             .lines()
             .filter_map(|line| line.split_once(':')?.1.split_once(':'))
     };
-    let of_v1 = entries().find(|(controllers, _)| controllers.split(',').any(|name| name == controller));
-    let (hierarchy, path) = of_v1.or_else(|| entries().find(|(controllers, _)| controllers.is_empty()))?;
+    let v1_entry = entries().find(|(controllers, _)| controllers.split(',').any(|name| name == controller));
+    let (hierarchy, path) = v1_entry.or_else(|| entries().find(|(controllers, _)| controllers.is_empty()))?;
     Some(Path::new(ROOT).join(hierarchy).join(path.trim_start_matches('/')))
 }
 

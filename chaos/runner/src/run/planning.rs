@@ -14,7 +14,7 @@ use support::Random;
 use trireme_host::{files, requests};
 
 /// The default length of a run with Trireme's timings.
-const DURATION: Duration = Duration::from_secs(10 * 60);
+const DURATION: Duration = Duration::from_mins(10);
 
 /// Returns the cluster's timings. A node isn't lost before its Lease has expired, whatever the servers' grace period.
 pub async fn timings(cluster: &dyn Cluster) -> anyhow::Result<Timings> {

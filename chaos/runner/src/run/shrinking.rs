@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use chaos_engine::{Plan, Report, shrink};
 use std::time::Duration;
 
-const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const RESET_TIMEOUT: Duration = Duration::from_mins(10);
 /// Few faults may miss a race, so they are repeated until there are so many.
 const MIN_FAULTS: usize = 8;
 /// A scenario that has just failed twice may miss the race the next time. So it is saved with at least so many

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const APART: &str = "members of two foundings never mix";
-const OF_TWIN: &str = "of the twin";
+const TWIN_VALUE: &str = "of the twin";
 /// How long the two stores run side by side: many times as long as an election takes.
 const SIDE_BY_SIDE: Duration = Duration::from_secs(6);
 
@@ -29,7 +29,7 @@ impl Operator {
         // The old members must be gone before the first write is sent.
         sleep(RETRY).await;
         let deadline = Instant::now() + TIMEOUT;
-        while self.put(self.any_of(&twins), PRECIOUS, OF_TWIN).await.is_err() {
+        while self.put(self.any_of(&twins), PRECIOUS, TWIN_VALUE).await.is_err() {
             Self::in_time(
                 deadline,
                 "a quorum founds a store without the members that aren't running",
@@ -66,13 +66,13 @@ impl Operator {
                     "{other} accepted a write without a quorum of its own store"
                 ));
             }
-            if self.read_value(other, true).await.as_deref() == Some(OF_TWIN) {
+            if self.read_value(other, true).await.as_deref() == Some(TWIN_VALUE) {
                 return broken(format!("{other} has the twin's data"));
             }
             if let Some(value) = self
                 .read_value(twin, false)
                 .await
-                .filter(|value| value != OF_TWIN)
+                .filter(|value| value != TWIN_VALUE)
             {
                 return broken(format!("the twin's member {twin} read {value:?}"));
             }

@@ -81,11 +81,12 @@ impl Leniency {
     /// Notes that the next step has come when the one from `before` to `after` had only `reached` a state.
     pub fn cut_short(&mut self, before: Option<&Expectation>, reached: &State, after: &Expectation) {
         let is_written = |(_, all): &(&Name, &Vec<Object>)| all.iter().any(|one| one.is_written);
-        let (of_operator, of_cluster): (Vec<_>, Vec<_>) = after.lacking_in(reached).partition(is_written);
+        let (written_by_operator, written_by_cluster): (Vec<_>, Vec<_>) =
+            after.lacking_in(reached).partition(is_written);
         self.late
-            .extend(of_cluster.into_iter().map(|(name, _)| name.clone()));
+            .extend(written_by_cluster.into_iter().map(|(name, _)| name.clone()));
         // An object that the operator has yet to create may follow the next step, and others may repeat its values.
-        match of_operator.is_empty() {
+        match written_by_operator.is_empty() {
             true => self.skip(reached, after),
             false => self.miss(before, after),
         }

@@ -245,8 +245,8 @@ impl<'a> Dealer<'a> {
         *turn += 1;
         let turn = match target.pods() {
             Some(_) => {
-                let of_kind = self.pod_turns.entry((target.to_string(), kind));
-                *of_kind.and_modify(|last| *last += 1).or_insert(*turn)
+                let last_turn = self.pod_turns.entry((target.to_string(), kind));
+                *last_turn.and_modify(|last| *last += 1).or_insert(*turn)
             }
             None => *turn,
         };
