@@ -2,7 +2,7 @@
 //!
 //! A cache should hold only what is read, because it grows with the cluster. So an informer can trim or convert
 //! each object as it arrives, and indexes find objects without a scan.
-//! 
+//!
 //! A takeover lists nothing: a new leader only waits until its watches have reached the store's revision. Until
 //! then, a standby applies the events of a large cache in batches, which costs less CPU time.
 
