@@ -129,8 +129,8 @@ impl Contents {
         let sealer = Sealer::new(BufWriter::new(out), passphrase, &Random::from_os())?;
         let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
         let mut add = |name: &str, content: &[u8]| append(&mut archive, name, content.len() as u64, content);
-        // The metadata goes first, so that an earlier release reports the newer format instead of
-        // an unknown entry.
+        // The metadata goes first, so that a reader which is too old for this format says so, instead of
+        // reporting an unknown entry.
         add(ABOUT, &serde_json::to_vec(&self.about)?)?;
         for (name, text) in &self.keys {
             add(&format!("{KEYS}{name}"), text.as_bytes())?;

@@ -18,7 +18,7 @@ pub type Catalog = BTreeMap<u64, Writer>;
 /// One store that has written to a prefix. Each recovery gives a cluster another.
 #[derive(Debug, Default)]
 pub struct Writer {
-    /// It is `None` if the record is damaged or missing, as with earlier releases.
+    /// It is `None` if the record is damaged or missing. Backups may be older than the first record.
     pub identity: Option<Identity>,
     /// The oldest comes first.
     pub backups: Vec<Backup>,

@@ -1,7 +1,7 @@
 //! Decides whether a cluster may write to a prefix.
 //!
 //! A prefix belongs to the first cluster that records itself there. A writer that can't be identified counts
-//! as another cluster. Clusters that shared a prefix under an earlier release all keep it, so that an upgrade
+//! as another cluster. Clusters whose backups are in a prefix without records all keep it, so that an upgrade
 //! ends nobody's backups. A cluster loses it to a later restore that has taken its place.
 
 use crate::bucket::Bucket;

@@ -43,7 +43,7 @@ pub fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp,
 }
 
 pub fn parse_time(name: &str) -> anyhow::Result<Timestamp> {
-    // Earlier releases didn't add the server's name.
+    // A folder may still have backups whose names lack the server's.
     let stem = name.strip_suffix(".backup").context("not a backup")?;
     let time = stem
         .split_once("Z-")

@@ -19,7 +19,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Tie {
     /// It is one of that cluster's machines.
     Member,
-    /// It has only that cluster's keys, as the copies that earlier releases restored do.
+    /// It has only that cluster's keys, as does a copy whose restore made no new ones.
     Keys,
     /// It has the address of one of its servers.
     Address,

@@ -264,7 +264,9 @@ impl Shipper<'_> {
         let time = layout::ceil_to_second(Timestamp::now().as_millisecond());
         let revision = snapshot
             .revision()
-            .context("the store's member has an earlier release")?
+            .context(
+                "the store's member doesn't tell the revision of its snapshot; one of 0.4.0 needs an upgrade",
+            )?
             .0;
         let passphrase = self.settings.passphrase.clone();
         // Compressing and encrypting must not delay the changes, which this task ships too.

@@ -93,7 +93,7 @@ async fn token(connection: &Connection) -> anyhow::Result<String> {
     match response {
         Err(error) if api::is_status(&error, 404) => {
             bail!(
-                "the API server at {} has no console: it is an older Trireme or another Kubernetes; \
+                "the API server at {} has no console: it may be another Kubernetes than Trireme; \
                  choose a cluster with --profile or --kubeconfig",
                 connection.server
             )

@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("the API server has no diagnosis: it is an earlier release of Trireme, or another Kubernetes")]
+    #[error("the API server has no diagnosis: it may be another Kubernetes than Trireme")]
     Unsupported,
     #[error("{0}")]
     NotFound(String),
@@ -119,7 +119,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn an_earlier_release_is_told_from_a_missing_or_forbidden_object() {
+    fn another_kubernetes_is_told_from_a_missing_or_forbidden_object() {
         for (code, kind, expected) in [
             (404, "", Error::Unsupported),
             (403, "", Error::Unsupported),

@@ -90,9 +90,8 @@ async fn holder(client: &kube::Client, component: &str) -> anyhow::Result<String
 
 async fn works(client: &kube::Client, component: &str) -> anyhow::Result<()> {
     let statuses: Api<ComponentStatus> = Api::all(client.clone());
-    // The first release serves no ComponentStatus. In that case, having a lease holder counts as healthy.
-    let status = api::bounded(statuses.get_opt(component)).await?;
-    for condition in status.and_then(|status| status.conditions).unwrap_or_default() {
+    let status = api::bounded(statuses.get(component)).await?;
+    for condition in status.conditions.unwrap_or_default() {
         ensure!(
             condition.status == "True",
             "{}",

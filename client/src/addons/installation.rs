@@ -90,7 +90,7 @@ impl Installation {
     }
 
     /// Whether all objects exist, apart from policies.
-    /// An add-on that an earlier release installed has fewer of those.
+    /// An upgrade doesn't change an installed add-on, which may therefore lack some of those.
     pub async fn is_complete(&self) -> anyhow::Result<bool> {
         for object in self.manifest.objects.iter().filter(|object| !object.is_policy()) {
             let found = self.find(object).await?;

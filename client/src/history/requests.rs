@@ -60,17 +60,14 @@ pub async fn changes(client: &kube::Client, query: &Query, most: usize) -> anyho
     let mut query = query.clone();
     let mut changes = Vec::new();
     loop {
-        let mut page: Listing = match get(client, &query.path(most.clamp(CHANGES_PAGE / 10, CHANGES_PAGE)))
-            .await
-        {
-            // An earlier release treats the path like any unknown one.
-            Err(error) if api::is_status(&error, 404) => {
-                bail!(
-                    "the API server lists no changes: it is an earlier release of Trireme, or another Kubernetes"
-                )
-            }
-            page => page.context("failed to read the history")?,
-        };
+        let mut page: Listing =
+            match get(client, &query.path(most.clamp(CHANGES_PAGE / 10, CHANGES_PAGE))).await {
+                // Another Kubernetes treats the path like any unknown one.
+                Err(error) if api::is_status(&error, 404) => {
+                    bail!("the API server lists no changes: it may be another Kubernetes than Trireme")
+                }
+                page => page.context("failed to read the history")?,
+            };
         changes.append(&mut page.changes);
         if changes.len() > most {
             changes.truncate(most);

@@ -34,7 +34,7 @@ const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.
 pub(crate) const LEASE_RENEWALS: u32 = 4;
 /// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because
-/// earlier releases saved it in every `agent.yaml`.
+/// many a saved `agent.yaml` has it without anybody having chosen it.
 pub(crate) const DEFAULT_LEASE_SECONDS: u32 = 12;
 /// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
@@ -90,7 +90,7 @@ impl Scheduling {
         let text = files::read(file)?;
         let read = || {
             let document = yaml::Document::parse(text.as_bytes())?;
-            // kube-scheduler refuses a repeated key, but earlier releases have started with one.
+            // kube-scheduler refuses a repeated key, but a server whose saved file has one must still start.
             for part in document.ignored() {
                 tracing::warn!(%part, "a part of the scheduler's configuration is ignored");
             }
@@ -318,18 +318,9 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     config.cluster_cidr_v6 = options.network.pod_cidr.v6;
     // Log collectors expect pod logs below this directory.
     config.logs_dir = "/var/log".into();
-    config.owns_kubelet_dir = !is_local_node_without_root(&config.data_dir);
     config.service_cidr = options.network.service_cidr.v4.to_string();
     config.service_cidr_v6 = options.network.service_cidr.v6;
     Ok(config)
-}
-
-/// Whether this is the data of a local cluster's node that release 77c4e30 has started. It sees the host's
-/// `/var/lib/kubelet` until its next start, which gives it another one in `root`.
-fn is_local_node_without_root(data: &std::path::Path) -> bool {
-    data.ancestors().nth(3) == Some("/var/lib/trireme".as_ref())
-        && data.parent().is_some_and(|parent| parent.ends_with("nodes"))
-        && !data.join("root").exists()
 }
 
 /// Returns the API servers that the agent saved in an earlier run, then those in its flags.
@@ -520,7 +511,7 @@ mod tests {
         assert_eq!(format!("{read:?}"), format!("{server:?}"), "{text}");
     }
 
-    /// Earlier releases reject a configuration file with an unknown key.
+    /// After a rollback, the previous release rejects a configuration file with a key that it doesn't know.
     #[test]
     fn place_and_timers_are_passed_on_only_if_they_are_given() {
         let line = "trireme server --pki /p --address 10.0.0.2";
@@ -574,12 +565,5 @@ mod tests {
         assert_eq!(node.monitor_period, Duration::from_secs(5));
         let refused = Cli::try_parse_from(["trireme", "controllers", "--node-monitor-grace-period=0s"]);
         assert!(refused.is_err());
-    }
-
-    #[test]
-    fn only_a_local_node_can_lack_its_own_kubelet_directory() {
-        let lacks = |data: &str| super::is_local_node_without_root(data.as_ref());
-        assert!(lacks("/var/lib/trireme/absent/nodes/absent-1"));
-        assert!(!lacks("/var/lib/trireme-agent") && !lacks("/srv/a/nodes/b"));
     }
 }

@@ -257,8 +257,8 @@ fn with_members(mut endpoints: Vec<String>, members: &[Member]) -> Vec<String> {
 /// changed, and a replacement machine may have taken the name.
 pub struct OwnMember {
     pub id: Option<u64>,
-    /// Used to find the member if its id is unknown, because it has never run or an earlier release saved the
-    /// member list without ids.
+    /// Used to find the member if its id is unknown, because it has never run or the saved member list
+    /// has no ids.
     peer_urls: Vec<String>,
     /// Whether the machine still has the address in its configuration.
     pub is_at_its_address: bool,

@@ -15,7 +15,7 @@ pub const MAX_SIMULATED_NODES: u16 = 10_000;
 /// The default port of the first node's HTTPS endpoints.
 pub const FIRST_PORT: u16 = 20_001;
 /// The environment variable with the path of a file that holds the number of a process's nodes.
-/// It isn't a flag, because `up` may start an earlier release.
+/// It isn't a flag, because a failed upgrade starts 0.4.0 again, which has no such flag.
 pub const COUNT_FILE: &str = "TRIREME_SIMULATOR_COUNT_FILE";
 /// The extension of a file beside that one, which asks for a higher number.
 /// The process accepts by renaming it.

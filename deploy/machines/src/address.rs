@@ -1,7 +1,7 @@
 //! The address of this machine, and what happens when it changes.
 //!
 //! - A worker whose address was auto-detected switches to a new address by itself. A separate file records
-//!   that the address was auto-detected, so that earlier releases can still read the configuration. An
+//!   that the address was auto-detected, so that the configuration has only flags. An
 //!   address that the user has set or edited is never changed.
 //! - A server's address changes only through `init` or `join` with `--address`.
 

@@ -7,7 +7,7 @@
 //!   the cluster.
 //! - A machine upgrades itself to the release that the file names ([`release`]).
 //! - An edit on one machine stays there and is reported as drift. The cluster adopts what all its servers run
-//!   with. That is also how a cluster of an earlier release gets its first revision.
+//!   with. A cluster without a revision gets its first one from a server's settings.
 
 pub mod apply;
 mod apply_release;

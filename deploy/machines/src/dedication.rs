@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(count(&tainted), 2);
         assert_eq!(count(&changed(tainted.clone(), false).unwrap()), 1);
 
-        // An administrator has removed the taint, or an earlier release has added it.
+        // An administrator has removed the taint, or 0.4.0 has added it.
         let taints = std::mem::replace(&mut tainted.spec, node.spec.clone());
         assert_eq!(changed(tainted, true), None);
         assert_eq!(changed(Node { spec: taints, ..node }, false), None);

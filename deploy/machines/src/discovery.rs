@@ -111,7 +111,7 @@ impl UnverifiedServer {
                 short(hash)
             ),
             (None, _) => bail!(
-                "{address} doesn't present its CA certificate: restart it with this release, or issue a new certificate with \
+                "{address} doesn't present its CA certificate, so the token can't verify it; issue a new certificate with \
                  `trireme keys`"
             ),
         }

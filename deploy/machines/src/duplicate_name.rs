@@ -61,7 +61,7 @@ pub async fn refuse_at_join(client: &kube::Client, name: &str, own: IpAddr) -> a
     let nodes: Api<Node> = Api::all(client.clone());
     let other = async || {
         let node = match api::with_retries(|| nodes.get_opt(name)).await {
-            // The tokens of servers and of earlier releases may not read Nodes.
+            // Not every token may read Nodes. Those for servers may not.
             Err(error) if is_status(&error, 403) => None,
             node => node?,
         };

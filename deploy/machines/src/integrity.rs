@@ -172,7 +172,7 @@ impl Fingerprints {
     }
 
     /// A step of a rotation adds a key, reorders them, or drops one that no longer encrypts. With another CA
-    /// nothing can be said, because an earlier release may have rotated all keys without recording them.
+    /// nothing can be said, because all keys may have been replaced since the record was written.
     fn may_follow(&self, last: &Self) -> bool {
         let has = |key: &String| self.encryption.contains(key);
         let only_drops = self.encryption.iter().all(|key| last.encryption.contains(key));

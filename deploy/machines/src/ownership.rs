@@ -2,7 +2,7 @@
 //! ours as a whole.
 //!
 //! A path is ours if it has one of our [`names`], and wasn't there before this machine was set up. A
-//! [`Claim`] records which were. Earlier releases recorded none; on their machines, the names and the form of
+//! [`Claim`] records which were. On a machine that was set up without one, the names and the form of
 //! the keys decide.
 
 pub mod names;

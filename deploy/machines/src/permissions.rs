@@ -34,7 +34,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Settings that a machine needs before it has joined.
 pub struct Settings {
-    /// Servers of earlier releases publish none.
+    /// It is `None` if the servers have published no settings.
     pub cluster: Option<ClusterId>,
     pub network: ClusterNetwork,
     /// `host:port` of each store member. Empty if the cluster doesn't manage its store.
@@ -122,7 +122,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         network: ClusterNetwork {
             service_cidr: text("service-cidr")?.parse()?,
             pod_cidr: text("pod-cidr")?.parse()?,
-            // Earlier releases don't publish these keys.
+            // A stored ConfigMap may lack these keys until a server has written it again.
             cni: match data.get("cni") {
                 Some(name) => Cni::from_str(name, false).map_err(anyhow::Error::msg)?,
                 None => Cni::default(),

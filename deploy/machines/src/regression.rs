@@ -79,15 +79,6 @@ pub struct Baseline {
     subjects: Subjects,
 }
 
-impl Baseline {
-    /// 0.3.0 doesn't report an authenticator or a pod network that already fails.
-    #[must_use]
-    pub fn for_upgrade(mut self) -> Self {
-        self.known.extend([AUTHENTICATOR, POD_NETWORK].map(str::to_owned));
-        self
-    }
-}
-
 /// The machine on trial.
 #[derive(Clone, Copy)]
 pub enum Candidate<'a> {
@@ -113,6 +104,7 @@ impl Candidate<'_> {
             baseline.subjects = Subjects::choose(&admin).await;
         }
         let mut found = match self.examine(&baseline).await {
+            // An agent may be the node of another Kubernetes, which has no diagnosis.
             Err(error) if error.downcast_ref() == Some(&diagnosis::Error::Unsupported) => return Ok(None),
             found => found?,
         };
@@ -161,11 +153,7 @@ impl Candidate<'_> {
         let Some(baseline) = baseline else {
             return Problems::new();
         };
-        let unknown = |error: anyhow::Error| match error.downcast_ref() {
-            // The machine has gone back to a release without a diagnosis.
-            Some(diagnosis::Error::Unsupported) => Problems::new(),
-            _ => [("diagnosis".to_owned(), Problem::new(explain(&error)))].into(),
-        };
+        let unknown = |error: anyhow::Error| [("diagnosis".to_owned(), Problem::new(explain(&error)))].into();
         let mut found = self.examine(baseline).await.unwrap_or_else(unknown);
         found.retain(|name, _| !baseline.known.contains(name));
         found

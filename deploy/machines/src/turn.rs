@@ -4,7 +4,9 @@
 //! - Nodes have no access to the store; they share a ConfigMap for their upgrades.
 //!   One node tries a release, and then all others follow at once.
 //! - A server reports a failed release in both records. Servers never depend on what a node has written.
-//! - Rotations of release 0.3.0 restart servers without a turn. So during a rotation, all else waits.
+//! - A rotation takes many turns, between which the machines have different keys. So all else waits for its end.
+//! - The host of a local cluster takes the turn too ([`crate::upgrade::host`]).
+//! - Removals and `--force` take no turn, because they must work in a cluster that is stuck.
 
 mod backend;
 pub mod health;
@@ -171,7 +173,7 @@ impl<'a> Turn<'a> {
     /// Like [`Self::release`], and tells the other machines how an upgrade went.
     pub async fn finish(&self, outcome: Outcome) -> anyhow::Result<()> {
         let finishing = self.update(|record| {
-            let finished = record.clone().finish(&self.attempt, outcome, (self.now)());
+            let finished = record.clone().finish(&self.attempt, outcome);
             Ok(self.rival(record).is_none().then_some(finished))
         });
         finishing.await.map(drop)

@@ -1,7 +1,7 @@
 //! A cluster's identity, and the clusters that it was restored from.
 //!
 //! A cluster that was never restored has no record. Its id comes from the uid of its namespace `kube-system`,
-//! which can't be deleted. So a cluster of an earlier release has the same id as its backups.
+//! which can't be deleted. So such a cluster has the same id as all its backups.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

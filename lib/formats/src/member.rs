@@ -15,7 +15,7 @@ pub fn host_and_port(url: &str) -> &str {
 /// A member in the saved list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// The member id, or `None` if an earlier release saved the member list.
+    /// The member id, or `None` if the saved list has no ids.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     pub name: String,

@@ -20,7 +20,7 @@ struct Arguments {
     /// make it highly available
     #[arg(long, value_name = "FOLDER")]
     released: Option<PathBuf>,
-    /// Instead, start three servers with the program of an earlier release and upgrade one after the other
+    /// Instead, start three servers with the program of the previous release and upgrade one after the other
     #[arg(long, value_name = "FILE", conflicts_with = "released")]
     from: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Upgrades three servers of an earlier release one after the other.
+//! Upgrades three servers of the previous release one after the other.
 //! They are started by hand, as the manual of that release describes. In between, both releases serve.
 
 use super::report::Report;
@@ -55,7 +55,7 @@ pub fn upgrade_from(old: &Path, new: &Path) -> Report {
     for number in 1..=servers.len() {
         let server = &mut servers[number - 1];
         work.task(
-            "upgrade a server of an earlier release",
+            "upgrade a server of the previous release",
             "the same command with the new program",
             true,
             || {

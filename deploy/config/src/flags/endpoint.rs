@@ -22,7 +22,7 @@ pub fn endpoint_host(text: &str) -> Result<String, InvalidEndpoint> {
     Ok(host.to_owned())
 }
 
-/// Like [`endpoint_host`], but keeps any other value, because earlier releases have accepted and saved it.
+/// Like [`endpoint_host`], but keeps any other value, because a saved configuration may have one.
 pub fn saved_endpoint(text: &str) -> Result<String, !> {
     endpoint_host(text).or_else(|_| Ok(text.to_owned()))
 }

@@ -1,6 +1,6 @@
 //! Agent flags that `init` and `join` also accept: labels, resources, runtime, registries and cloud provider.
 //!
-//! Unset flags aren't saved, because earlier releases reject a configuration file with an unknown key.
+//! Unset flags aren't saved. After a rollback, the previous release would reject a key that it doesn't know.
 
 use super::containers::Containers;
 use super::eviction::Evictions;

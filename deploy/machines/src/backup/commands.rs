@@ -2,7 +2,7 @@
 
 use super::request::{Request, WAITING};
 use super::schedule::{adopted, settle};
-use super::stored::{MixedReleases, Stored};
+use super::stored::Stored;
 use crate::access::Access;
 use crate::cli::LOCAL_SHELL;
 use crate::cli::operations::{Key, Schedule};
@@ -94,7 +94,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
     match submitting.await {
         Ok((policy, true)) => println!("backups: {}", describe(&policy)),
         Ok((policy, false)) => println!("backups: {} (unchanged)", describe(&policy)),
-        Err(error) if error.is::<Damaged>() || error.is::<MixedReleases>() || error.is::<CutShort>() => {
+        Err(error) if error.is::<Damaged>() || error.is::<CutShort>() => {
             return Err(error);
         }
         Err(error) => {

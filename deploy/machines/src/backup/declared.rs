@@ -92,7 +92,6 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let Some(next) = request.after(present.as_ref()) else {
         return Ok(false);
     };
-    stored.check_releases(present.as_ref(), &next).await?;
     let before = present.as_ref().map(|present| present.policy.clone());
     let changes = changes(&values(&before.unwrap_or_default())?, &values(policy)?);
     let mut lines = Vec::from_iter(changes.iter().map(ToString::to_string));

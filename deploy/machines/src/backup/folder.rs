@@ -4,7 +4,7 @@
 //! If that file is lost or damaged, the next backup is due at once.
 //! Without a quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it
 //! is ignored and kept. A server deletes only its own backups, because servers and clusters may share a
-//! folder. It records those that it writes, and knows those of earlier releases by their contents.
+//! folder. It records those that it writes, and knows unrecorded ones by their contents.
 
 use super::server_files::have_same_origin;
 use super::{Staleness, Written, ensure_room, write};

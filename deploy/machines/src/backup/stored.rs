@@ -6,13 +6,10 @@
 
 use super::server_files::seen_from_here;
 use crate::access::Access;
-use crate::records;
 use anyhow::{Context as _, bail};
 use apiserver_server::Codec;
-use apiserver_server::store_health::Machine;
 use std::path::{Path, PathBuf};
 use support::{Env, Random};
-use trireme_backup::bucket::Credentials;
 use trireme_backup::settings::{Damaged, KEY, Settings};
 use trireme_config::encryption;
 use trireme_config::flags::{Keys, Server};
@@ -20,14 +17,6 @@ use trireme_config::identity::Identity;
 use trireme_config::store::StoreClient;
 
 const ATTEMPTS: usize = 10;
-
-/// Earlier releases take a schedule with a role for a damaged one. Versions don't show which build is earlier.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the server {0} runs {1}, unlike this program, so it may not know roles and would save no backups. Finish the \
-     upgrade, run `trireme remove --server {0}` if it is lost, or give the bucket a credentials file"
-)]
-pub struct MixedReleases(String, String);
 
 /// What [`Stored::update`] does about [`Damaged`] settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,17 +85,6 @@ impl Stored {
         Ok(self.fetch().await?.0?)
     }
 
-    /// Fails with [`MixedReleases`] if a server that reads `present` may be unable to read `next`.
-    pub async fn check_releases(&self, present: Option<&Settings>, next: &Settings) -> anyhow::Result<()> {
-        if has_role(next) && !present.is_some_and(has_role) {
-            require_release(
-                &records::current(&self.store).await?,
-                trireme_host::version::get(),
-            )?;
-        }
-        Ok(())
-    }
-
     /// Stores what `change` makes of the present settings.
     /// Returns the settings after that, and whether they differ.
     pub async fn update(
@@ -122,7 +100,6 @@ impl Stored {
             let Some(next) = change(present.as_ref()).filter(|next| Some(next) != present.as_ref()) else {
                 return Ok((present, false));
             };
-            self.check_releases(present.as_ref(), &next).await?;
             let sealed = next.seal(&self.codec()?)?;
             let written = self.store.replace_bytes(KEY, revision, &sealed).await;
             if written.context("failed to write the schedule of backups")? {
@@ -133,37 +110,8 @@ impl Stored {
     }
 }
 
-fn has_role(settings: &Settings) -> bool {
-    let connection = settings.connection.as_ref();
-    connection.is_some_and(|connection| matches!(connection.credentials, Credentials::Role(_)))
-}
-
-fn require_release(machines: &[Machine], release: &str) -> Result<(), MixedReleases> {
-    let other = machines
-        .iter()
-        .find(|machine| machine.api.is_some() && machine.release != release);
-    other.map_or(Ok(()), |other| {
-        Err(MixedReleases(other.name.clone(), other.release.clone()))
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Machine, require_release};
-
-    #[test]
-    fn a_role_waits_for_the_upgrade_of_all_servers_but_not_of_store_machines() {
-        let machines = [("m1", true, "new"), ("store", false, "old"), ("m2", true, "old")];
-        let machines = machines.map(|(name, has_api, release)| Machine {
-            name: name.to_owned(),
-            api: has_api.then(String::new),
-            release: release.to_owned(),
-            ..Machine::default()
-        });
-        require_release(&machines[..2], "new").unwrap();
-        assert_eq!(require_release(&machines, "new").unwrap_err().0, "m2");
-    }
-
     #[test]
     fn the_settings_are_among_the_values_that_are_encrypted_and_rotated() {
         let mut prefixes = apiserver_server::SEALED_PREFIXES.iter();

@@ -75,7 +75,8 @@ pub async fn offer(
                 .to_owned(),
         );
     }
-    // Scripts for earlier releases take the tokens from a repeated `init` too. They have no cluster file.
+    // The first `init` may have failed before it printed its tokens, so a repeated one makes new ones. With a
+    // cluster file, `init` may run at each boot, and would pile up tokens that nobody has asked for.
     if options.no_tokens
         || options.machine.cluster_file()?.is_some() && !tokens::list(client).await?.is_empty()
     {

@@ -55,7 +55,7 @@ pub async fn refuse_second_cluster(machine: &Machine, server: &Server) -> anyhow
 }
 
 /// Fails if the machine's cluster file names another cluster than the one that it is about to join.
-/// Servers of earlier releases don't tell their `cluster`.
+/// `cluster` is unknown if the servers have published no settings.
 pub fn refuse_other_cluster(machine: &Machine, cluster: Option<ClusterId>) -> anyhow::Result<()> {
     let file = machine.cluster_file()?.filter(|_| !is_local());
     match file.and_then(|file| file.metadata.uid).zip(cluster) {

@@ -303,7 +303,7 @@ impl<'a> Joining<'a> {
                         .or_hardened(self.machine.runtime.containers.hardened),
                     ..server
                 },
-                // The servers run an earlier release, so the token has the only settings.
+                // No server has stored a desired state yet, so the token has the only settings.
                 None => {
                     crate::named_files::put_back(&bundle.named, &server)?
                         .iter()
@@ -460,7 +460,7 @@ impl<'a> Joining<'a> {
         }
         let is_external = match wanted {
             Some(wanted) => wanted.store == StoreKind::External,
-            // The servers run an earlier release.
+            // The servers run 0.4.0, which states no topology, or haven't stated it yet.
             None => members.iter().all(KnownMember::is_dedicated),
         };
         let elsewhere = !server.store_only && is_external;

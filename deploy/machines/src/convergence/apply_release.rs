@@ -15,7 +15,6 @@ use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
 /// Fails if a machine's architecture has no binary, or a binary is built for another one.
-/// Servers of earlier releases record no architecture.
 pub(super) async fn check(access: &Access, record: &Record, release: &WantedRelease) -> anyhow::Result<()> {
     let servers = crate::records::current(&record.store).await?.into_iter();
     let nodes = access.real_nodes().await?.into_iter();
@@ -23,6 +22,7 @@ pub(super) async fn check(access: &Access, record: &Record, release: &WantedRele
     let nodes = nodes.filter(|node| crate::desired::state::report_of(node).is_some());
     let of_nodes = nodes.filter_map(|node| Some(node.status?.node_info?.architecture));
     let all = servers.map(|server| server.architecture).chain(of_nodes);
+    // The stored record of a machine that has long been down may name no architecture.
     let all = BTreeSet::from_iter(all.filter(|name| !name.is_empty()));
     release.check(&all)?;
     let is_ordered = Order::read(&record.store)

@@ -9,7 +9,6 @@ use crate::desired::node_rollout::{self, Health, NodeRollout, Participant, Stage
 use crate::desired::record::{Record, Stored};
 use crate::desired::state::{Failure, Reporter, State, report_of};
 use crate::permissions::{Data, Publisher};
-use crate::records;
 use crate::regression::{self, GRACE_PERIOD};
 use crate::turn::{self, Purpose, Turn};
 use anyhow::{Context as _, ensure};
@@ -172,23 +171,12 @@ impl<'a> Coordinator<'a> {
             order: release::for_nodes(&record.store).await?,
             changes: progress.changes.clone(),
         };
-        // A server of an earlier release overwrites the ConfigMap, and holds no settings back.
-        let own = trireme_host::version::get();
-        let machines = records::current(&record.store).await?;
-        let is_mixed = machines
-            .iter()
-            .any(|machine| machine.api.is_some() && machine.release != own);
-        let is_open = is_mixed || progress.stage == Stage::All;
-        let data = directive.to_data(if is_open {
-            &progress.nodes
-        } else {
-            &progress.proven
-        })?;
+        let data = directive.to_data()?;
         let recent = self
             .published
             .as_ref()
             .filter(|(_, at)| at.elapsed() < REPUBLISH_INTERVAL);
-        if !is_mixed && recent.is_some_and(|(former, _)| *former == data) {
+        if recent.is_some_and(|(former, _)| *former == data) {
             return Ok(());
         }
         let present = self.publisher.read(NAME).await?;
@@ -198,10 +186,6 @@ impl<'a> Coordinator<'a> {
             .map(|(_, version)| version);
         ensure!(version == Some(self.seen.0), "the roll-out has moved on");
         self.publisher.replace(NAME, present, &data).await?;
-        // Such a server also lets users write it, so nodes get to read it only if they must.
-        if is_mixed && progress.nodes.revision == 0 && directive.order.is_none() {
-            return Ok(());
-        }
         self.publisher.show_to_nodes(NAME).await?;
         if self.published.is_none() {
             turn::offer_to_nodes(&record.admin).await?;

@@ -25,16 +25,11 @@ pub(super) struct Directive {
 }
 
 impl Directive {
-    /// Agents of earlier releases read keys of their own, and know no stages. They get `for_earlier`.
-    pub fn to_data(&self, for_earlier: &NodeSettings) -> serde_json::Result<Data> {
-        Ok(Data::from([
-            (KEY.to_owned(), serde_json::to_string(self)?),
-            ("settings".to_owned(), serde_json::to_string(for_earlier)?),
-            ("release".to_owned(), serde_json::to_string(&self.order)?),
-        ]))
+    pub fn to_data(&self) -> serde_json::Result<Data> {
+        Ok(Data::from([(KEY.to_owned(), serde_json::to_string(self)?)]))
     }
 
-    /// Returns `None` if a server of an earlier release has written the ConfigMap.
+    /// Returns `None` until a server has published a directive.
     pub fn from_config_map(map: Option<ConfigMap>) -> anyhow::Result<Option<Self>> {
         let text = map.and_then(|map| map.data?.remove(KEY));
         let directive = text.map(|text| serde_json::from_str(&text)).transpose();

@@ -176,10 +176,10 @@ async fn stands(pki: &Path, order: &Order) -> anyhow::Result<bool> {
     } else {
         let agent = read_agent(pki)?;
         let client = as_node(&env, &agent)?.context("the node has no certificate")?;
-        match Directive::read(&client).await? {
-            Some(directive) => directive.order,
-            None => anyhow::bail!("the servers run an earlier release"),
-        }
+        let directive = Directive::read(&client).await?;
+        directive
+            .context("the servers haven't published the nodes' settings")?
+            .order
     };
     Ok(present.as_ref() == Some(order))
 }

@@ -15,7 +15,7 @@ use trireme_config::identity::{ClusterId, Identity};
 use trireme_config::members::DEDICATED;
 use trireme_config::store::StoreClient;
 
-/// It isn't part of the desired state, from which a server of an earlier release would drop it.
+/// The key of the cluster's name. It isn't part of the desired state, so it needs no revision.
 const KEY: &str = "/registry/trireme/name";
 
 /// Which files a cluster accepts besides its own.

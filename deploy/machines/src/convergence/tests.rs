@@ -91,11 +91,11 @@ fn an_edit_is_adopted_once_all_servers_run_with_it() {
     let plain = settings("");
     let edited = settings("anonymous-auth: false");
     let state = State::first(plain.clone());
-    let earlier_release = Reporter {
+    let silent = Reporter {
         report: None,
         ..server(1, &edited)
     };
-    for other in [server(1, &plain), server(0, &edited), earlier_release] {
+    for other in [server(1, &plain), server(0, &edited), silent] {
         assert!(state.adopt(&edited, &[server(1, &edited), other]).is_none());
     }
     assert!(state.adopt(&edited, &[]).is_none());

@@ -1,4 +1,6 @@
 //! An order to upgrade, and how far the machines have come with it.
+//!
+//! An order may name a binary for each architecture. A machine takes only that of its own.
 
 use super::state::{Outcome, report_of};
 use crate::records;
@@ -17,7 +19,7 @@ const FORGED: &str = "it has followed an order that no server gave, and ignores 
 pub struct Order {
     /// It grows with each order, also after a restore: it is the time in milliseconds, or more.
     pub number: i64,
-    /// The only binary, or that of the first architecture. Earlier releases, which are amd64, read only this.
+    /// The only binary, or that of the first architecture. Every stored order has this field.
     pub release: Binary,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     architectures: BTreeMap<String, Binary>,
@@ -78,7 +80,7 @@ impl Order {
         outcome.filter(|outcome| outcome.order >= self.number && !self.is_forged(outcome))
     }
 
-    /// Under earlier releases, a user could give workers an order from the future.
+    /// A worker's saved outcome may be that of an order from the future, which no server has given.
     fn is_forged(&self, outcome: &Outcome) -> bool {
         outcome.order > self.number.max(Timestamp::now().as_millisecond())
     }

@@ -46,7 +46,7 @@ impl Record {
         Ok(Self { store, admin })
     }
 
-    /// Returns `None` if no server of this release has run yet.
+    /// Returns `None` until a server has stored the first revision.
     pub(crate) async fn read(&self) -> anyhow::Result<Option<Stored>> {
         let found = self.store.get(STATE, "the cluster's desired state").await?;
         Ok(found.map(|(state, version)| Stored { state, version }))
@@ -109,7 +109,7 @@ impl Record {
         let reports = self.store.below::<Report>(REPORTS).await?;
         let machines = records::current(&self.store).await?.into_iter();
         let servers = machines.filter(|machine| machine.api.is_some()).map(|machine| {
-            // A server that has gone back to an earlier release has left its report behind.
+            // A report from before an upgrade or a rollback says nothing about the process that runs now.
             let report = reports.iter().map(|note| &note.content);
             let mut report =
                 report.filter(|own| own.address == machine.address && own.release == machine.release);

@@ -96,7 +96,7 @@ pub(crate) enum Standing {
     /// It has an earlier revision, and may say what it waits for.
     Behind(Option<String>),
     Failed(String),
-    /// A kubelet or an earlier release, which doesn't follow the desired state.
+    /// A kubelet, which doesn't follow the desired state, or a machine that hasn't reported yet.
     Silent,
 }
 

@@ -15,7 +15,7 @@ const UNDO_SECONDS: i64 = 3600;
 /// The annotation of a Node with its machine's report.
 pub const REPORT: &str = "trireme.io/machine";
 
-/// Returns the report of a node's machine. Kubelets and agents of earlier releases write none.
+/// Returns the report of a node's machine. Kubelets write none.
 pub fn report_of(node: &Node) -> Option<Report> {
     serde_json::from_str(node.annotations().get(REPORT)?).ok()
 }
@@ -104,7 +104,7 @@ pub struct Report {
     pub waiting: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// The last revision that an agent has checked for harm. Those of earlier releases check none.
+    /// The last revision that an agent has checked for harm. Servers check none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checked: Option<u64>,
     /// How a worker has carried out the last order to upgrade.
@@ -115,7 +115,7 @@ pub struct Report {
     pub running: Option<Settings>,
 }
 
-/// A server of the cluster. One of an earlier release has no report.
+/// A server of the cluster. It has no report until it has written one with its present release.
 #[derive(Debug, Clone)]
 pub struct Reporter {
     pub name: String,
@@ -125,7 +125,7 @@ pub struct Reporter {
 }
 
 impl State {
-    /// Returns the first revision, which has the settings of the first server that knows revisions.
+    /// Returns the first revision, which has the settings of the server that stores it.
     pub fn first(servers: Settings) -> Self {
         Self {
             revision: 1,

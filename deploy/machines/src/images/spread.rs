@@ -121,7 +121,7 @@ async fn reconcile(
                 "failed to send images to this node"
             );
         }
-        // Uploads are costly, and some failures last: the agent of an earlier release can't delete an
+        // Uploads are costly, and some failures last, such as that of a runtime which rejects an
         // archive. So the next attempt waits until the Node changes, which it does every few minutes.
         if outcome.is_ok() || has_uploaded {
             settled.nodes.insert(name, node.metadata.resource_version);
@@ -130,7 +130,8 @@ async fn reconcile(
     Ok(())
 }
 
-/// Returns the record, with the archives that an earlier release has loaded on this machine. `foreign`
+/// Returns the record, with the archives on this machine that it doesn't know. It lacks them after a restore,
+/// which takes the record back in time but not the machine's files. `foreign`
 /// collects the user's files that only look like one, such as those that are named after an image's ID.
 async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<Catalog> {
     // The files are listed first, so that the record has every load that has written one.

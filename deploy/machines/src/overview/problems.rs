@@ -2,7 +2,7 @@
 //! their problems join those of the API server's diagnosis.
 //!
 //! The command reaches the store and the servers by other paths than an API server does.
-//! And it is the only witness if no API server responds, or if they run an earlier release.
+//! And it is the only witness if no API server responds.
 
 use super::{AFTER_REMOVAL, Overview, Section};
 use diagnosis_core::Problem;
@@ -40,7 +40,7 @@ impl Overview {
         }
     }
 
-    /// Servers of earlier releases are judged by their parts alone.
+    /// Another Kubernetes has no diagnosis, and is judged by its parts alone.
     pub(super) fn lacks_diagnosis(&mut self, error: &Error) {
         self.diagnosis.gaps.push(gap("the cluster's objects", error));
         if *error != Error::Unsupported {

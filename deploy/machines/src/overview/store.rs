@@ -54,9 +54,7 @@ pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
     let request = http::Request::get("/console/api/store").body(Vec::new())?;
     let response = tokio::time::timeout(API_QUERY_TIMEOUT, access.client.request_text(request)).await;
     let text = response.ok().context("the API server doesn't answer")??;
-    serde_json::from_str(&text)
-        .ok()
-        .context("the API server runs an earlier release")
+    serde_json::from_str(&text).context("failed to decode the API server's report on the store")
 }
 
 /// Fills in missing member names from the saved member list. The names are missing if no member responds.

@@ -77,7 +77,7 @@ fn only_a_failure_of_the_cluster_or_of_the_diagnosis_makes_it_unhealthy() {
         ),
         (none(), silent(), true, "not checked: workloads"),
         (silent(), none(), false, "problems: unknown"),
-        (Err(Error::Unsupported), none(), true, "earlier release"),
+        (Err(Error::Unsupported), none(), true, "another Kubernetes"),
     ] {
         let mut overview = cluster(&[true], &[true]);
         overview.add_reports(Reports {

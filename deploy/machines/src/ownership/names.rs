@@ -1,4 +1,4 @@
-//! The names of the files that this release and earlier ones create on a machine.
+//! The names of the files that Trireme creates on a machine, or has ever created.
 
 use super::Place;
 use regex::Regex;

@@ -119,7 +119,7 @@ impl Publisher {
     }
 }
 
-/// Whether a user has frozen the ConfigMap or doomed it, which earlier releases allowed.
+/// Whether a user has frozen the stored ConfigMap or doomed it, before API servers protected it.
 fn is_tampered_with(map: &ConfigMap) -> bool {
     map.immutable == Some(true)
         || map.metadata.finalizers.is_some()

@@ -23,11 +23,10 @@ const STAGE: &str = ".trireme-restore";
 /// It has another name, because the keys and the store may share a directory.
 const STORE_STAGE: &str = ".trireme-restore-store";
 const REPLACED: &str = "replaced-";
-/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did
-/// `trireme backup restore` in earlier releases.
+/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it.
 const INCOMPLETE: &str = ".restoring";
-/// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
-/// `store.snapshot` behind.
+/// Files in the PKI directory, other than keys, that belong to the former cluster. `store.snapshot` may be
+/// left from a restore long ago.
 const OF_CLUSTER: [&str; 6] = [
     "admin.conf",
     MEMBERS,

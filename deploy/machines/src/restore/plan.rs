@@ -151,7 +151,7 @@ impl Source {
         let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
         let is_proven = match &own.record {
             Some(own) => own.identity.id == inventory.identity.id,
-            // Workers, store machines and servers of earlier releases have no record.
+            // Workers and store machines have no record, and a server may lack it.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
         let is_listed = addresses.nodes.contains(&address) || addresses.servers.contains(&address);

@@ -275,8 +275,8 @@ impl Rotation {
         let mut record = self.record.lock().await;
         let mut turn = self.turn(address);
         if !self.machines().await?.contains_key(address) {
-            // A server of an earlier release writes no machine record, so it is missing from the
-            // list while it restarts.
+            // The machine was removed, unless it only restarts before it has written its record. A skipped
+            // server would come back with keys that nobody trusts, so it gets the time to show up.
             ensure!(
                 began.elapsed() >= RESTART_TIMEOUT,
                 "the server isn't ready again yet"
@@ -284,10 +284,10 @@ impl Rotation {
             return turn.release().await;
         }
         let done = self.state.done().await?;
-        let done = done
+        if done
             .get(address)
-            .filter(|done| done.id == record.id && done.step == record.step);
-        if let Some(done) = done {
+            .is_some_and(|done| done.id == record.id && done.step == record.step)
+        {
             let (overview, _) = Overview::for_control_plane(&access(&self.pki)?).await;
             let is_listed = overview
                 .servers
@@ -295,12 +295,7 @@ impl Rotation {
                 .any(|server| host(&server.name) == address);
             ensure!(is_listed || !has_api, "the server isn't ready again yet");
             overview.is_well(address)?;
-            turn.release().await?;
-            ensure!(
-                done.encryption || !has_api || !self.keys.replace_encryption(),
-                "the server runs an earlier release: upgrade it with --force"
-            );
-            return Ok(());
+            return turn.release().await;
         }
         if record.target.as_deref() != Some(address) {
             turn.acquire(health::can_spare(&self.env, &self.server, address))

@@ -56,7 +56,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
     }
 }
 
-/// Ends the turn in which this machine has restarted. The command may be gone, or be of an earlier release.
+/// Ends the turn in which this machine has restarted. The command may be gone.
 async fn end_turn(env: &Env, server: &Server) -> anyhow::Result<()> {
     let address = server.address.to_string();
     let turn = Turn::among_servers(env, server, Purpose::Rotation(&address));
@@ -107,7 +107,7 @@ async fn reconcile(
     if record.target.as_ref() != Some(&address) {
         return Ok(Found::Busy);
     }
-    // The command's turn may have expired, and a command of an earlier release takes none.
+    // The command's turn may have expired.
     let mut turn = Turn::among_servers(env, server, Purpose::Rotation(&address));
     if !turn.renew().await? {
         turn.acquire(health::can_spare(env, server, &address)).await?;

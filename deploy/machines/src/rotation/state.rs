@@ -26,7 +26,8 @@ pub struct Record {
 pub struct Done {
     pub id: String,
     pub step: Step,
-    /// Whether the machine also rotates the encryption key for Secrets. Earlier releases don't.
+    /// Whether the machine also rotates the encryption key for Secrets. Only the command of 0.4.0 reads it,
+    /// and fails if a server doesn't say so.
     #[serde(default)]
     pub encryption: bool,
 }

@@ -77,7 +77,7 @@ impl Nodes<'_> {
 impl Backend for Nodes<'_> {
     async fn read(&self) -> anyhow::Result<Option<(Record, String)>> {
         let map = match bounded(self.maps()?.get(NAME)).await {
-            // Servers of earlier releases create no ConfigMap.
+            // Only servers from `init` and `join` create the ConfigMap, and the permission to read it.
             Err(error) if is_status(&error, 403) || is_status(&error, 404) => return Ok(None),
             map => map?,
         };

@@ -1,13 +1,10 @@
-//! The record of the turn, and the rules by which it changes. Earlier releases read and write it too.
+//! The record of the turn, and the rules by which it changes. Machines with 0.4.0 read and write it too.
 
 use serde::{Deserialize, Serialize};
 use trireme_host::process::Identity;
 
 /// A turn expires if it isn't renewed for this long. Nobody can renew it while a server restarts itself.
 pub const TURN_SECONDS: i64 = 900;
-/// After a failed upgrade, the machine keeps its turn for this long. That also stops machines with earlier
-/// releases, which ignore recorded failures but give up after waiting half an hour for their turn.
-const FAILURE_SECONDS: i64 = 3600;
 const MAX_SECONDS_AHEAD: i64 = 86_400;
 
 /// A machine, and the digest of the release that it installs.
@@ -87,14 +84,9 @@ impl Record {
     }
 
     /// Returns the record with the outcome of an attempt. Another machine's turn isn't affected.
-    pub fn finish(mut self, attempt: &Attempt, outcome: Outcome, now: i64) -> Self {
+    pub fn finish(mut self, attempt: &Attempt, outcome: Outcome) -> Self {
         if self.holder == attempt.machine {
-            self.over = true;
-            self.until = if outcome == Outcome::Failed {
-                now + FAILURE_SECONDS
-            } else {
-                0
-            };
+            (self.over, self.until) = (true, 0);
         }
         match outcome {
             Outcome::Worked => {
@@ -144,7 +136,7 @@ mod tests {
                 .take(&attempt("b", "2"), false, 101 + TURN_SECONDS)
                 .is_ok()
         );
-        let done = taken().finish(&attempt("a", "2"), Outcome::Worked, 110);
+        let done = taken().finish(&attempt("a", "2"), Outcome::Worked);
         assert_eq!(done.take(&attempt("b", "2"), true, 111), Ok(None));
         let second = done
             .take(&attempt("b", "2"), false, 111)
@@ -155,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_failed_release_stops_the_others_until_it_has_worked_on_that_machine() {
-        let failed = taken().finish(&attempt("a", "2"), Outcome::Failed, 110);
+        let failed = taken().finish(&attempt("a", "2"), Outcome::Failed);
         let stop = Err(Refusal::FailedOn("a".to_owned()));
         for is_node in [false, true] {
             assert_eq!(failed.take(&attempt("b", "2"), is_node, 1_000_000), stop);
@@ -164,7 +156,7 @@ mod tests {
             .take(&attempt("b", "3"), false, 111)
             .expect("another release")
             .expect("a turn");
-        let other = other.finish(&attempt("b", "3"), Outcome::Worked, 112);
+        let other = other.finish(&attempt("b", "3"), Outcome::Worked);
         assert_eq!(other.take(&attempt("c", "2"), false, 113), stop);
 
         let again = failed
@@ -172,12 +164,12 @@ mod tests {
             .expect("the same machine")
             .expect("a turn");
         assert_eq!(again.take(&attempt("b", "2"), false, 112), stop);
-        let mended = again.finish(&attempt("a", "2"), Outcome::Worked, 113);
+        let mended = again.finish(&attempt("a", "2"), Outcome::Worked);
         assert!(mended.take(&attempt("b", "2"), false, 114).is_ok());
     }
 
     #[test]
-    fn the_turn_of_an_earlier_release_is_respected() {
+    fn a_turn_is_respected_unless_it_is_endless() {
         let record: Record = serde_json::from_str(r#"{"holder": "a", "until": 200}"#).expect("a record");
         assert!(record.take(&attempt("b", "2"), false, 199).is_err());
         let endless = Record {

@@ -208,7 +208,7 @@ async fn a_second_command_on_a_machine_waits_until_the_first_has_died() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turns_exclude_those_of_release_0_3_0_and_are_excluded_by_them() {
+async fn turns_exclude_those_of_release_0_4_0_and_are_excluded_by_them() {
     for purpose in PURPOSES {
         let cluster = Cluster::new();
         cluster.acquire("a", purpose).await.unwrap();

@@ -152,7 +152,7 @@ impl Service {
     pub async fn baseline(&self) -> anyhow::Result<Option<Baseline>> {
         match &self.config {
             Config::Server(server) if server.store_only => Ok(None),
-            _ => Ok(self.candidate().baseline().await?.map(Baseline::for_upgrade)),
+            _ => self.candidate().baseline().await,
         }
     }
 

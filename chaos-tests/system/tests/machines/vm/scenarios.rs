@@ -310,7 +310,7 @@ fn start_etcd(network: &Network, server: &Machine) -> anyhow::Result<Daemon> {
     )
 }
 
-/// Three servers and a worker of an earlier release get the package, while pods run and a client writes.
+/// Three servers and a worker of the previous release get the package, while pods run and a client writes.
 #[test]
 fn upgrade() -> anyhow::Result<()> {
     let report = &mut Report::default();
@@ -322,18 +322,17 @@ fn upgrade() -> anyhow::Result<()> {
         machine.enter("sudo install previous /usr/bin/trireme && trireme --version")?;
     }
     let mut reader = Reader::default();
-    report.prerequisite("init of the earlier release", || {
+    report.prerequisite("init of the previous release", || {
         reader.type_on(&machines[0], "sudo trireme init").map(drop)
     })?;
-    // The certificates of release 6da0040 lack the server's name.
     for (machine, role) in machines[1..].iter().zip([" --server", " --server", ""]) {
         let join = format!("sudo trireme join {}{role} --token TOKEN", machines[0].address);
-        report.prerequisite("join of the earlier release", || {
+        report.prerequisite("join of the previous release", || {
             reader.type_on(machine, &join).map(drop)
         })?;
     }
     let workload = Workload::create(&network, &machines[0], &["m1", "w1"])?;
-    report.step("pods on the earlier release", || workload.check());
+    report.step("pods on the previous release", || workload.check());
     report.step("an upgrade", || {
         let containers = || workload.kubectl("get pods -o jsonpath={..containerID}");
         let running = containers()?;
@@ -353,11 +352,7 @@ fn upgrade() -> anyhow::Result<()> {
         ensure!(containers()? == running, "containers were restarted");
         wait_for_health(&machines[0])
     });
-    // An earlier release has left no record that the CAs are Trireme's, so `leave` keeps a copy
-    // for the user to delete.
-    let delete_copy =
-        "test ! -e /etc/trireme || sudo sh -ec 'rm -r /etc/trireme/replaced-*; rmdir /etc/trireme'";
-    leave_then(report, &machines, &before, &workload, delete_copy);
+    leave(report, &machines, &before, &workload);
     report.finish()
 }
 

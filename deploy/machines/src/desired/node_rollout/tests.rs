@@ -74,7 +74,7 @@ fn a_node_that_vanishes_in_its_trial_proves_nothing() {
 #[test]
 fn the_way_back_skips_a_revision_whose_roll_out_was_overtaken() {
     let mut third = state(3, json!({"max-pods": 70}), json!({}));
-    // A server of an earlier release undoes only the servers' settings.
+    // This undoing concerns only the servers' settings.
     third.undone = Some(begun().0.failure(None, ""));
     let progress = begun().0.following(&third, 0);
     assert_eq!(progress.stage, Stage::Preflight);
