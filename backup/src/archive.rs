@@ -9,7 +9,7 @@
 //! | `files.json` | the files that its settings and its schedule name | 2 |
 //! | `store.snapshot` | the store, in etcd's snapshot format | 1 |
 
-use crate::legacy::Plan;
+use crate::migrations::Plan;
 use crate::named_files::NamedFiles;
 use crate::sealed::{Opener, Sealer};
 use anyhow::{Context as _, bail, ensure};

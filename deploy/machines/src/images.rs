@@ -3,9 +3,8 @@
 //! Each node's agent imports a loaded archive and keeps it. The cluster records the loads ([`catalog`]), and
 //! servers bring nodes that were down or join later to that record ([`spread`]).
 
-mod agent;
-mod catalog;
-mod repair;
+pub(crate) mod agent;
+pub(crate) mod catalog;
 pub(crate) mod spread;
 
 use crate::access::Access;

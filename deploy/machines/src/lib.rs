@@ -27,6 +27,7 @@ pub mod integrity;
 pub mod keys;
 mod leave;
 mod maintenance;
+mod migrations;
 mod named_files;
 mod node_access;
 pub mod overview;

@@ -1,11 +1,12 @@
 //! Background tasks of a server. All servers run them at the same time without conflicts.
 
 mod certificates;
-mod published;
 mod store;
 
 use crate::backup::schedule;
-use crate::{cluster_record, convergence, dedication, images, records, revocation, rotation, topology};
+use crate::{
+    cluster_record, convergence, dedication, images, migrations, records, revocation, rotation, topology,
+};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -28,15 +29,16 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         let client = (!server.store_only)
             .then(|| api::for_server(&env, &server))
             .transpose()?;
+        let repair_images = || migrations::images::repair(&env, &server);
         let of_control_plane = async {
             let Some(client) = &client else { return };
             tokio::join!(
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
-                supervise(UNIT, || published::correct(&env, &server)),
+                supervise(UNIT, || migrations::published::correct(&env, &server)),
                 supervise(UNIT, || cluster_record::keep(&env, &server)),
                 supervise(UNIT, || dedication::keep(client, &server)),
                 supervise(UNIT, || schedule::follow(client, &server)),
-                supervise(UNIT, || images::spread::run(&env, &server)),
+                supervise(UNIT, || images::spread::run(&env, &server, repair_images)),
             );
         };
         tokio::join!(

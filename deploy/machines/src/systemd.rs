@@ -38,9 +38,8 @@ pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
     let present = std::fs::read_to_string(file(part));
     let is_new = present.as_ref().ok() != Some(&text);
     if is_new {
-        let former = self::program(&directories.pki, part).unwrap_or(program);
         match present {
-            Ok(present) if is_unedited(&present, part, &former, &config) => {}
+            Ok(present) if is_unedited(&present) => {}
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             _ => trireme_host::files::set_aside(&file(part))?,
         }
@@ -88,7 +87,7 @@ pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     let present = trireme_host::files::read(&file(part))?;
     let config = config(pki, part);
     let wanted = unit(part, &program, &config);
-    if present == wanted || !is_unedited(&present, part, &program, &config) {
+    if present == wanted || !is_unedited(&present) {
         return Ok(false);
     }
     trireme_host::files::write(&file(part), wanted.as_bytes(), trireme_host::files::PUBLIC)?;
@@ -149,7 +148,7 @@ pub fn remove(part: Part) -> anyhow::Result<()> {
     command::run("systemctl", &["daemon-reload"]).map(drop)
 }
 
-fn file(part: Part) -> PathBuf {
+pub(crate) fn file(part: Part) -> PathBuf {
     Path::new(UNITS).join(part.unit())
 }
 
@@ -189,7 +188,7 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
          {sandbox}\
          {INSTALL}"
     );
-    format!("{HEAD}{}\n{body}", digest(&body))
+    with_digest(&body)
 }
 
 /// Settings that the server's and the agent's units share.
@@ -223,19 +222,14 @@ fn digest(body: &str) -> String {
     hex::encode(&Sha256::digest(body)[..8])
 }
 
-fn is_unedited(text: &str, part: Part, program: &Path, config: &Path) -> bool {
-    if let Some((written, body)) = text.strip_prefix(HEAD).and_then(|rest| rest.split_once('\n')) {
-        return written == digest(body);
-    }
-    // Units from earlier releases have no digest, so compare the whole text.
-    let role = part.role();
-    let (what, special) = unit_settings(part);
-    let program = program.display();
-    let config = config.display();
-    text == format!(
-        "[Unit]\nDescription={what}\nWants=network-online.target\nAfter=network-online.target\n\n[Service]\nType=notify\n\
-         ExecStart={program} {role} --config {config}\n{COMMON}{special}{INSTALL}"
-    )
+/// Puts the line in front of a unit that marks it as unedited.
+pub(crate) fn with_digest(body: &str) -> String {
+    format!("{HEAD}{}\n{body}", digest(body))
+}
+
+pub(crate) fn is_unedited(text: &str) -> bool {
+    let parts = text.strip_prefix(HEAD).and_then(|rest| rest.split_once('\n'));
+    parts.is_some_and(|(written, body)| written == digest(body))
 }
 
 /// Quotes a path as one word of a systemd.service(5) command line.
@@ -298,16 +292,9 @@ mod tests {
     fn only_units_that_nobody_has_edited_are_replaced() {
         let program = Path::new("/usr/bin/trireme");
         let config = Path::new("/etc/trireme/agent.yaml");
-        let released = "[Unit]\nDescription=Trireme node agent\nWants=network-online.target\nAfter=network-online.target\n\n\
-                        [Service]\nType=notify\nExecStart=/usr/bin/trireme agent --config /etc/trireme/agent.yaml\n\
-                        Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\nLimitNOFILE=1048576\n\
-                        LimitNPROC=infinity\nTasksMax=infinity\nKillMode=process\nDelegate=yes\n\n\
-                        [Install]\nWantedBy=multi-user.target\n";
-        for text in [released, &unit(Part::Agent, program, config)] {
-            assert!(is_unedited(text, Part::Agent, program, config), "{text}");
-            let edited = text.replace("RestartSec=2", "RestartSec=9");
-            assert!(!is_unedited(&edited, Part::Agent, program, config));
-        }
+        let text = unit(Part::Agent, program, config);
+        assert!(is_unedited(&text), "{text}");
+        assert!(!is_unedited(&text.replace("RestartSec=2", "RestartSec=9")));
         let odd = Path::new("/opt/100% mine/trireme");
         assert_eq!(unquoted(&quoted(odd)), odd);
     }

@@ -1,7 +1,7 @@
 //! `trireme backup schedule` and `trireme backup key`, and what `trireme init` says about backups.
 
 use super::request::{Request, WAITING};
-use super::schedule::{adopted, settle};
+use super::schedule::settle;
 use super::stored::Stored;
 use crate::access::Access;
 use crate::cli::LOCAL_SHELL;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use support::Env;
 use trireme_backup::progress::{self, describe};
 use trireme_backup::settings::{Damaged, interval_text};
-use trireme_backup::{catalog, folder, key_copy, legacy};
+use trireme_backup::{catalog, folder, key_copy, migrations};
 use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
 use trireme_host::files;
@@ -61,7 +61,7 @@ fn policy_of(options: &Schedule) -> anyhow::Result<Policy> {
 pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
     let pki = &options.pki;
     if options.off && !is_server(pki) {
-        files::remove(&pki.join(legacy::FILE))?;
+        files::remove(&pki.join(migrations::FILE))?;
         println!(
             "this machine isn't a server, so it takes no backups; a cluster's schedule is ended on a server"
         );
@@ -106,7 +106,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
             );
         }
     }
-    files::remove(&pki.join(legacy::FILE))?;
+    files::remove(&pki.join(migrations::FILE))?;
     if !policy.disabled && policy.key_file.is_none() {
         println!("keep their passphrase away from the cluster: `trireme backup key` prints it");
     }
@@ -188,7 +188,7 @@ pub async fn announce(client: &kube::Client, server: &Server) {
         let keys = &server.keys.pki;
         let stored = Stored::new(&Env::production(), server)?;
         Request::resume(keys, &stored).await?;
-        let settings = settle(server, &stored, adopted(keys)?.as_ref()).await?;
+        let settings = settle(server, &stored, migrations::adopted_schedule(keys)?.as_ref()).await?;
         if let Some(settings) = &settings {
             progress::announce_soon(client, settings).await;
         }

@@ -7,13 +7,12 @@ use super::{folder, renewal, source};
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::local::Local;
 use jiff::Timestamp;
-use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trireme_backup::key_copy;
-use trireme_backup::legacy::{FILE, Plan};
+use trireme_backup::migrations::{FILE, adopted_schedule};
 use trireme_backup::progress::{self, Progress};
 use trireme_backup::settings::{Origin, Settings};
 use trireme_config::flags::Server;
@@ -104,20 +103,20 @@ async fn reconcile(
     let keys = &server.keys.pki;
     let unsent = Request::resume(keys, stored).await.err();
     // The cluster's schedule is better than no backups.
-    let (released, unreadable) = match adopted(keys) {
-        Ok(released) => (released, None),
+    let (adopted, unreadable) = match adopted_schedule(keys) {
+        Ok(adopted) => (adopted, None),
         Err(error) => (None, Some(error)),
     };
-    let Some(settings) = settle(server, stored, released.as_ref()).await? else {
+    let Some(settings) = settle(server, stored, adopted.as_ref()).await? else {
         Progress::default().publish(None, Timestamp::now());
         return Ok(unsent.or(unreadable));
     };
     let progress = Progress::read(client).await?;
     let now = Timestamp::now();
     progress.publish(Some(&settings.policy), now);
-    // Servers of earlier releases may have had different schedules.
+    // The servers' own files may have different schedules.
     // They keep them until one is chosen for the cluster.
-    let own = released.filter(|_| settings.origin == Origin::Adopted);
+    let own = adopted.filter(|_| settings.origin == Origin::Adopted);
     let own = own.map_or_else(|| settings.clone(), |own| own.within(&settings));
     wanted.send_if_modified(|wanted| wanted.replace(own.clone()).as_ref() != Some(&own));
     if own.origin == Origin::Chosen && keys.join(FILE).exists() {
@@ -136,17 +135,12 @@ async fn reconcile(
     Ok(unsent.or(unreadable))
 }
 
-/// Returns the schedule that an earlier release has left in the PKI directory `keys`.
-pub(super) fn adopted(keys: &Path) -> anyhow::Result<Option<Settings>> {
-    Plan::read(keys)?.map(|plan| plan.adopted()).transpose()
-}
-
-/// Returns the cluster's settings. If nobody has chosen any, it first stores the `released` ones,
+/// Returns the cluster's settings. If nobody has chosen any, it first stores the `adopted` ones,
 /// or the default.
 pub(super) async fn settle(
     server: &Server,
     stored: &Stored,
-    released: Option<&Settings>,
+    adopted: Option<&Settings>,
 ) -> anyhow::Result<Option<Settings>> {
     let keys = &server.keys.pki;
     let is_open =
@@ -155,7 +149,7 @@ pub(super) async fn settle(
     let needs_backups = !is_local && server.external.is_ours() && keys.join("server.yaml").exists();
     let copy = key_copy::read(keys);
     let change = |present: Option<&Settings>| match present {
-        _ if released.is_some() && is_open(present) => released.cloned(),
+        _ if adopted.is_some() && is_open(present) => adopted.cloned(),
         None if needs_backups => Some(Settings::by_default(
             copy.as_ref().ok()?.clone(),
             Timestamp::now(),

@@ -3,7 +3,7 @@
 use crate::named_files;
 use std::path::{Path, PathBuf};
 use trireme_backup::archive::{AGENT, Contents, SCHEDULE, SERVER, key_names};
-use trireme_backup::legacy::Plan;
+use trireme_backup::migrations::Plan;
 use trireme_config::members;
 use trireme_config::saved::server_of;
 use trireme_host::files;

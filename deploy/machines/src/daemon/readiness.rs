@@ -4,7 +4,7 @@
 //! wait for the cluster.
 
 use crate::setup::node_reports;
-use crate::systemd;
+use crate::{migrations, systemd};
 use jiff::Timestamp;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -79,7 +79,7 @@ pub fn refresh_unit(part: Part, file: &ConfigFile) -> bool {
     let Some(pki) = file.and_then(|file| file.parent().filter(|pki| config(pki, part) == file)) else {
         return false;
     };
-    let refreshed = systemd::refresh(pki, part);
+    let refreshed = migrations::units::add_digest(pki, part).and_then(|()| systemd::refresh(pki, part));
     match &refreshed {
         Ok(true) => tracing::info!(unit = part.unit(), "updated the systemd unit"),
         Ok(false) => {}

@@ -6,7 +6,7 @@
 
 use super::agent::{Agent, is_foreign, is_rejection};
 use super::catalog::Catalog;
-use super::{keep, kept, repair};
+use super::{keep, kept};
 use crate::access::Access;
 use crate::cli::LOCAL_CLUSTER;
 use anyhow::{Context as _, bail};
@@ -44,10 +44,13 @@ struct Settled {
     nodes: BTreeMap<String, Option<String>>,
 }
 
-/// Checks the nodes periodically, until dropped.
-pub async fn run(env: &Env, server: &Server) {
+/// Checks the nodes periodically, until dropped. No archive is fetched from a node until `check` has vouched
+/// for the record.
+pub async fn run<F>(env: &Env, server: &Server, check: impl Fn() -> F)
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
     let start = Instant::now();
-    let check = || async { repair::run(env, server, archives(server)?.into_keys().collect()).await };
     let mut is_checked = true;
     while let Err(error) = check().await {
         if start.elapsed() >= REPAIR_TIMEOUT {
@@ -241,7 +244,7 @@ async fn content(
 }
 
 /// Lists the loaded archives of this server and of its node.
-fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+pub fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let mut found = archives_in(&kept(&server.data));
     let pki = &server.keys.pki;
     if config(pki, Part::Agent).exists() {

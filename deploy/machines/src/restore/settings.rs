@@ -11,7 +11,7 @@ use clap::Parser as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use trireme_backup::archive::{Contents, SCHEDULE};
-use trireme_backup::legacy::Plan;
+use trireme_backup::migrations::Plan;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};

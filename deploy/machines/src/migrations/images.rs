@@ -1,11 +1,12 @@
-//! Repairs the record of loaded images once. Under earlier releases, any writer of ConfigMaps could change it.
+//! Repairs the record of loaded images once. Before 0.4.0, any writer of ConfigMaps could change it.
 //!
 //! The archives on the servers' machines show what was loaded. If no server has a node, only workers have
 //! what was loaded from elsewhere, so their archives count too.
 
-use super::agent::Agent;
-use super::catalog::{Catalog, NAME};
 use crate::access::Access;
+use crate::images::agent::Agent;
+use crate::images::catalog::{Catalog, NAME};
+use crate::images::spread;
 use crate::permissions::Publisher;
 use crate::records;
 use apiserver_server::store_health::Machine;
@@ -16,15 +17,16 @@ use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
 use trireme_config::store::StoreClient;
 
-/// This key exists once the record was repaired while all API servers protected it.
+/// This key exists once the record was repaired.
 const REPAIRED: &str = "/registry/trireme/images-repaired";
 
-/// Repairs the record unless that was done. `confirmed` has the archives on this machine.
-pub async fn run(env: &Env, server: &Server, mut confirmed: BTreeSet<String>) -> anyhow::Result<()> {
+/// Repairs the record unless that was done.
+pub async fn repair(env: &Env, server: &Server) -> anyhow::Result<()> {
     let store = StoreClient::new(env, server)?;
     if store.bytes(REPAIRED).await?.is_some() {
         return Ok(());
     }
+    let mut confirmed: BTreeSet<String> = spread::archives(server)?.into_keys().collect();
     let mut servers = records::current(&store).await?;
     servers.retain(|machine| machine.api.is_some());
     let publisher = Publisher::new(env, server)?;
@@ -47,14 +49,7 @@ pub async fn run(env: &Env, server: &Server, mut confirmed: BTreeSet<String>) ->
             );
         }
     }
-    let (address, release) = (server.address.to_string(), trireme_host::version::get());
-    if servers
-        .iter()
-        .all(|other| other.address == address || other.release == release)
-    {
-        store.write(REPAIRED, &true).await?;
-    }
-    Ok(())
+    store.write(REPAIRED, &true).await
 }
 
 /// Fails if a node that doesn't answer may have the only copy of a `wanted` archive.

@@ -1,4 +1,10 @@
-//! `backup.yaml`, in which earlier releases kept the schedule of one server.
+//! Converts what releases before 0.4.0 have stored:
+//!
+//! - `backup.yaml`, which had the schedule of one server, becomes the cluster's schedule ([`adopted_schedule`]).
+//!
+//! No number records this conversion. Servers may have had different schedules, so each follows its own file
+//! until the operator chooses one for the cluster, which removes the files. A backup has its server's file, and a
+//! restore puts it back ([`Plan::install`]), so that the restored server converts it in the same way.
 
 use crate::passphrase::Passphrase;
 use crate::settings::{Origin, Settings, interval_text};
@@ -11,6 +17,12 @@ use trireme_host::files;
 
 pub const FILE: &str = "backup.yaml";
 
+/// Returns the schedule of the `backup.yaml` in the PKI directory `keys`, if there is one.
+pub fn adopted_schedule(keys: &Path) -> anyhow::Result<Option<Settings>> {
+    Plan::read(keys)?.map(|plan| plan.adopted()).transpose()
+}
+
+/// The content of `backup.yaml`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Plan {
@@ -48,7 +60,7 @@ impl Plan {
     }
 
     /// Reads the key file, and returns the same schedule as the cluster stores it.
-    pub fn adopted(&self) -> anyhow::Result<Settings> {
+    fn adopted(&self) -> anyhow::Result<Settings> {
         let key_file = Some(self.key_file.clone());
         let policy = Policy {
             every: Some(interval_text(self.every_seconds)),

@@ -1,5 +1,5 @@
-//! Corrects the servers' ConfigMaps once after each start. Any user may have written them under an earlier
-//! release, or before an import. The ConfigMaps that aren't named here are rewritten all the time.
+//! Corrects the servers' ConfigMaps once after each start. Any user may have written them before 0.4.0,
+//! or before an import. The ConfigMaps that aren't named here are rewritten all the time.
 
 use crate::permissions::{self, Publisher, SETTINGS};
 use crate::rotation;
