@@ -22,6 +22,7 @@ pub use verdict::{MachineNeeded, MachineUnhealthy};
 use crate::access::Access;
 use crate::cluster_record;
 use crate::desired::rollout::Rollout;
+use crate::desired::state::report_of;
 use apiserver_server::store_health::{Quorum, Size, Topology};
 use diagnosis_core::Report;
 use diagnosis_core::size::SIZE;
@@ -146,7 +147,7 @@ pub struct Part {
     /// The name of an API server's machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
-    /// An API server's version of Trireme.
+    /// The version of Trireme. A kubelet has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
     #[serde(flatten)]
@@ -335,6 +336,7 @@ fn node(node: Node) -> Part {
         None => Err("has not reported yet".to_owned()),
     };
     Part {
+        release: report_of(&node).map(|report| report.release),
         place: Location::from_labels(&node.metadata.labels.unwrap_or_default()),
         takes_pods,
         ..Part::new(node.metadata.name.unwrap_or_default(), said)

@@ -25,6 +25,7 @@ mod restoring;
 mod revocation;
 mod sequences;
 mod shipping;
+mod skew;
 mod stacked;
 mod survivors;
 mod systemd;

@@ -4,6 +4,7 @@ use crate::access::Access;
 use crate::desired::order::{Order, UpgradeStatus};
 use crate::desired::record::Record;
 use crate::upgrade::release::digest;
+use crate::upgrade::skew::Versions;
 use crate::upgrade::{TURN_TIMEOUT, download};
 use anyhow::{Context as _, bail, ensure};
 use kuberules::status::node_readiness;
@@ -14,8 +15,15 @@ use trireme_host::architecture;
 use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
-/// Fails if a machine's architecture has no binary, or a binary is built for another one.
+/// Fails if a machine runs a release that is too old, if its architecture has no binary, or if a binary is built
+/// for another one.
 pub(super) async fn check(access: &Access, record: &Record, release: &WantedRelease) -> anyhow::Result<()> {
+    // Each machine carries an order out with the binary that it runs, which may be too old to refuse it.
+    let mut versions = Versions::default();
+    versions
+        .add_cluster(&access.env, &record.store, Some(&access.client))
+        .await;
+    versions.check()?;
     let servers = crate::records::current(&record.store).await?.into_iter();
     let nodes = access.real_nodes().await?.into_iter();
     // A kubelet follows no order.

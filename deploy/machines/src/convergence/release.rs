@@ -2,7 +2,7 @@
 //!
 //! `trireme apply` writes an [`Order`]. Each machine then runs `trireme upgrade` by itself, which
 //! waits for its turn and goes back after a failure. Store machines begin, servers follow, and
-//! nodes hear of the order last.
+//! nodes hear of the order last. One node tries the release, and then all others follow.
 //!
 //! A machine carries out each order once. So it neither repeats a failure, nor undoes a later
 //! upgrade by hand. While it waits for its turn, the order can be withdrawn.
@@ -30,7 +30,7 @@ use trireme_config::machine::{Part, config};
 use trireme_config::saved::{read_agent, read_server};
 use trireme_config::store::{StoreClient, UPGRADES};
 use trireme_host::output::explain;
-use trireme_host::{command, files};
+use trireme_host::{command, files, version};
 
 /// The file beside the keys that has this machine's last [`Outcome`]. A running upgrade locks it.
 const OUTCOME: &str = "upgrade.json";
@@ -153,9 +153,9 @@ pub async fn execute_order(pki: &Path, order: &str) -> anyhow::Result<()> {
         let binary = order.own_binary()?;
         let (path, _directory) = download::provide(&binary.from).await?;
         let release = Release::at(path, Some(&binary.sha256))?;
-        let own = trireme_host::version::get();
+        let own = version::get();
         ensure!(
-            !is_older(&release.version, own),
+            !version::is_older(&release.version, own),
             "it runs {own}, which is newer; `trireme upgrade --binary FILE` on the machine goes back"
         );
         upgrade_while(pki, &release, false, &|| Box::pin(stands(pki, &order))).await
@@ -182,17 +182,6 @@ async fn stands(pki: &Path, order: &Order) -> anyhow::Result<bool> {
             .order
     };
     Ok(present.as_ref() == Some(order))
-}
-
-/// Compares the numbers with which two versions begin.
-fn is_older(version: &str, other: &str) -> bool {
-    let numbers = |text: &str| -> Vec<u64> {
-        text.split(['.', ' ', '-'])
-            .take(3)
-            .map_while(|part| part.parse().ok())
-            .collect()
-    };
-    numbers(version) < numbers(other)
 }
 
 fn own_digest() -> anyhow::Result<&'static str> {
@@ -247,7 +236,7 @@ fn conclude(pki: &Path, order: &Order, error: Option<&anyhow::Error>) -> anyhow:
 
 #[cfg(test)]
 mod tests {
-    use super::{Order, conclude, is_older, lock, reconcile_order};
+    use super::{Order, conclude, lock, reconcile_order};
     use trireme_config::config_file::cluster::{Binary, WantedRelease};
 
     #[test]
@@ -297,11 +286,5 @@ mod tests {
             let own = binary(super::own_digest().expect("a digest"));
             all.insert(trireme_host::architecture::OWN.to_owned(), own);
         }
-    }
-
-    #[test]
-    fn versions_are_compared_by_their_numbers() {
-        assert!(is_older("0.2.9 (ffff)", "0.10.0 (0000)"));
-        assert!(!is_older("0.3.0 (1111)", "0.3.0 (2222)") && !is_older("1.0.0", "0.3.0"));
     }
 }

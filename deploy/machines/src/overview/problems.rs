@@ -5,9 +5,11 @@
 //! And it is the only witness if no API server responds.
 
 use super::{AFTER_REMOVAL, Overview, Section};
-use diagnosis_core::Problem;
+use diagnosis_core::{Problem, Severity};
+use std::collections::BTreeSet;
 use trireme_client::diagnosis::{Error, fails_cluster, failure};
 use trireme_client::status::{Reports, add_unless_reported, gap};
+use trireme_host::version::{OLDEST_PEER, is_too_old};
 
 const ON_ITS_MACHINE: &str =
     "Check that the machine is up and can be reached, and run `trireme doctor` on it.";
@@ -112,6 +114,7 @@ impl Overview {
         }));
         own.extend(self.store_problem());
         own.extend(self.node_problem());
+        own.extend(self.skew_problem());
         own.extend(self.settings.as_ref().and_then(|settings| settings.problem()));
         own
     }
@@ -127,6 +130,38 @@ impl Overview {
         let is_explained = self.diagnosis.problems.iter().any(|other| other.rule == "quorum");
         let cause = "A member of the store doesn't work.".to_owned();
         (!evidence.is_empty() && !is_explained).then(|| failure("store", cause, evidence, ON_ITS_MACHINE))
+    }
+
+    /// `trireme upgrade` prevents this, but a machine also gets a package's new binary at its next boot.
+    fn skew_problem(&self) -> Option<Problem> {
+        let members = self.store.iter().filter(|member| member.healthy);
+        let parts = self.servers.iter().chain(&self.nodes).filter(|part| part.healthy);
+        let too_old: BTreeSet<String> = members
+            .map(|member| (&member.name, &member.release))
+            .chain(parts.map(|part| (part.machine.as_ref().unwrap_or(&part.name), &part.release)))
+            .filter_map(|(name, release)| {
+                let release = release.as_deref().filter(|release| is_too_old(release))?;
+                Some(format!("{name} runs {release}"))
+            })
+            .collect();
+        if too_old.is_empty() {
+            return None;
+        }
+        let cause =
+            format!("Machines run a release before {OLDEST_PEER}, which can't work together with this one.");
+        let remedy = format!(
+            "Upgrade them to {OLDEST_PEER} with the binary of that release. Or stop all machines, and then start all \
+             with the new binary."
+        );
+        Some(Problem {
+            severity: Severity::Warning,
+            ..failure(
+                "skew",
+                cause,
+                too_old.into_iter().take(MAX_NODES).collect(),
+                &remedy,
+            )
+        })
     }
 
     fn node_problem(&self) -> Option<Problem> {

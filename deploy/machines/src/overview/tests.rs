@@ -60,6 +60,21 @@ fn a_cluster_is_healthy_only_if_all_parts_are_known_to_work() {
 }
 
 #[test]
+fn a_running_machine_of_too_old_a_release_is_a_warning() {
+    let mut overview = cluster(&[true], &[true]);
+    overview.servers[0].release = Some(trireme_host::version::OLDEST_PEER.to_owned());
+    overview.nodes.push(Part {
+        name: "w1".to_owned(),
+        healthy: true,
+        release: Some("0.3.0".to_owned()),
+        ..Part::default()
+    });
+    overview.add_own_problems();
+    assert_eq!(overview.diagnosis.problems[0].evidence, ["w1 runs 0.3.0"]);
+    assert!(overview.is_healthy());
+}
+
+#[test]
 fn only_a_failure_of_the_cluster_or_of_the_diagnosis_makes_it_unhealthy() {
     let report = |problems| Ok(serde_json::from_value(json!({"problems": problems})).unwrap());
     let one = |scope, severity| report(json!([{"scope": scope, "severity": severity, "cause": "It broke."}]));

@@ -12,6 +12,7 @@ use super::TURN_TIMEOUT;
 use super::release::{Installed, Release};
 use super::restarts::Trial;
 use super::service::{Config, Goal, Service};
+use super::skew::{self, Versions};
 use crate::regression::Baseline;
 use crate::turn::{Nodes, Outcome, Purpose, Refusal, Turn, health, offer_to_nodes};
 use anyhow::{bail, ensure};
@@ -21,6 +22,7 @@ use std::time::Duration;
 use support::Env;
 use trireme_config::api;
 use trireme_config::machine::Part;
+use trireme_config::store::StoreClient;
 use trireme_host::output::explain;
 use trireme_host::steps::{Steps, Waiting, until};
 
@@ -46,8 +48,8 @@ struct Machine {
 /// Installs the release on this machine and restarts everything with it.
 ///
 /// # Errors
-/// Fails if the machine isn't set up, the release has failed on another machine, or the server or agent
-/// doesn't become ready.
+/// Fails if the machine isn't set up, a machine runs a release that is too old, the release has failed on
+/// another machine, or the server or agent doesn't become ready.
 pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
     upgrade_while(pki, release, force, &|| Box::pin(async { Ok(true) })).await
 }
@@ -72,6 +74,7 @@ pub(crate) async fn upgrade_while(
             pki.display()
         ),
     };
+    versions(&env, &name, &services, force).await.check_for(release)?;
     let machine = Machine {
         env,
         services,
@@ -92,6 +95,27 @@ pub(crate) async fn upgrade_while(
         Goal::Started
     };
     machine.upgrade(release, goal, is_wanted).await
+}
+
+/// Finds the versions that this machine and its cluster run. A worker may read nothing about other machines.
+async fn versions(env: &Env, name: &str, services: &[Service], force: bool) -> Versions {
+    let mut versions = Versions::default();
+    for process in services.iter().filter_map(Service::running) {
+        versions.add_process(name, process.identity);
+    }
+    // `--force` doesn't ask the cluster. When all machines start with a new binary, the store has their old
+    // records until they have written new ones.
+    if !force && let Config::Server(server) = &services[0].config {
+        let clients = StoreClient::new(env, server).and_then(|store| {
+            let admin = (!server.store_only).then(|| api::for_server(env, server));
+            Ok((store, admin.transpose()?))
+        });
+        match clients {
+            Ok((store, admin)) => versions.add_cluster(env, &store, admin.as_ref()).await,
+            Err(error) => skew::warn("the other machines", &error),
+        }
+    }
+    versions
 }
 
 impl Machine {

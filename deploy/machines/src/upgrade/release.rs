@@ -40,11 +40,7 @@ impl Release {
             path.display()
         );
         architecture::require_own(&path)?;
-        let version = command::run(&path.to_string_lossy(), &["--version"])
-            .with_context(|| format!("failed to run {}", path.display()))?;
-        let version = version.trim().strip_prefix("trireme ").map(str::to_owned);
-        let version =
-            version.with_context(|| format!("{} is another program, not trireme", path.display()))?;
+        let version = version_of(&path)?;
         Ok(Self {
             path,
             digest,
@@ -119,6 +115,14 @@ impl Installed {
             )
         })
     }
+}
+
+/// Runs a binary, and returns what its `--version` prints after the program's name.
+pub(super) fn version_of(path: &Path) -> anyhow::Result<String> {
+    let printed = command::run(&path.to_string_lossy(), &["--version"])
+        .with_context(|| format!("failed to run {}", path.display()))?;
+    let version = printed.trim().strip_prefix("trireme ").map(str::to_owned);
+    version.with_context(|| format!("{} is another program, not trireme", path.display()))
 }
 
 /// Returns the path at which an upgrade keeps the binary that was at `program`.
