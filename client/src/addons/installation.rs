@@ -194,8 +194,8 @@ impl Installation {
                 uid: uid.clone(),
                 resource_version: None,
             });
-            let of_kind = self.api(object);
-            match api::with_retries(|| of_kind.delete(object.name(), &parameters)).await {
+            let kind_api = self.api(object);
+            match api::with_retries(|| kind_api.delete(object.name(), &parameters)).await {
                 Err(error) if !api::is_status(&error, 404) => {
                     return Err(error.context(format!("failed to delete {object}")));
                 }
@@ -245,11 +245,11 @@ impl Installation {
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
-        let of_kind = self.namespaced::<K>();
+        let kind_api = self.namespaced::<K>();
         let mut existing = Vec::new();
         for object in &self.manifest.objects {
             if object.is(&K::kind(&())) {
-                let found = api::bounded(of_kind.get_opt(object.name())).await?;
+                let found = api::bounded(kind_api.get_opt(object.name())).await?;
                 existing.extend(found.filter(|found| self.owns(found)));
             }
         }
@@ -290,8 +290,8 @@ impl Installation {
     }
 
     async fn find(&self, object: &Object) -> anyhow::Result<Option<DynamicObject>> {
-        let of_kind = self.api(object);
-        let found = api::with_retries(|| of_kind.get_opt(object.name())).await;
+        let kind_api = self.api(object);
+        let found = api::with_retries(|| kind_api.get_opt(object.name())).await;
         found.with_context(|| format!("failed to read {object}"))
     }
 

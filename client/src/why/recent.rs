@@ -89,12 +89,12 @@ fn related<'a>(problem: &Problem, changes: &'a [Entry], now: Timestamp) -> Vec<&
 
 /// Returns the lines below a problem's details.
 pub fn lines(problem: &Problem, changes: &[Entry], revisions: &[Revision], now: Timestamp) -> Vec<String> {
-    let of_objects = related(problem, changes, now).into_iter().take(MAX_SHOWN);
-    let of_objects = of_objects.map(|entry| (entry.change.at.time, words::sentence(entry)));
+    let object_changes = related(problem, changes, now).into_iter().take(MAX_SHOWN);
+    let object_changes = object_changes.map(|entry| (entry.change.at.time, words::sentence(entry)));
     let may_be_cause = |changed: &&Revision| {
         problem.scope == Scope::Cluster && changed.time >= (now - RECENT_PERIOD).as_second()
     };
-    let of_settings = revisions.iter().filter(may_be_cause).map(|changed| {
+    let setting_changes = revisions.iter().filter(may_be_cause).map(|changed| {
         let keys = Vec::from_iter(changed.keys.iter().map(String::as_str)).join(", ");
         let sentence = format!("revision {} of the settings changed {keys}", changed.revision);
         (changed.time.saturating_mul(1000), sentence)
@@ -104,7 +104,7 @@ pub fn lines(problem: &Problem, changes: &[Entry], revisions: &[Revision], now: 
         let age = words::age(now.as_millisecond() - time);
         format!("  {:<9} {age} ago, {sentence}", std::mem::take(&mut label))
     };
-    of_settings.chain(of_objects).map(line).collect()
+    setting_changes.chain(object_changes).map(line).collect()
 }
 
 #[cfg(test)]

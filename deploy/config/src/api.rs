@@ -152,8 +152,8 @@ pub async fn service(client: &kube::Client, namespace: &str, name: &str) -> anyh
 /// Whether some endpoint of the Service is ready.
 pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str) -> anyhow::Result<bool> {
     let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), namespace);
-    let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
-    let slices = bounded(slices.list(&of_service)).await?;
+    let by_service = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
+    let slices = bounded(slices.list(&by_service)).await?;
     Ok(slices
         .items
         .iter()

@@ -30,7 +30,7 @@ use trireme_tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 
 pub use crate::flags::API_PORT;
 /// Upstream's default for `--cluster-signing-duration`.
-const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+const SIGNING_DURATION: Duration = Duration::from_hours(365 * 24);
 /// How many times a node renews its lease per lease duration, as in upstream.
 pub(crate) const LEASE_RENEWALS: u32 = 4;
 /// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because

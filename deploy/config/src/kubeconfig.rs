@@ -145,8 +145,8 @@ pub fn path() -> anyhow::Result<PathBuf> {
 
 /// Returns the kubeconfig files to change. Under `sudo`, the invoking user's file comes first.
 pub fn paths() -> anyhow::Result<Vec<PathBuf>> {
-    let of_user = named().is_none().then(sudo::home).flatten();
-    let mut paths = Vec::from_iter(of_user.map(|home| home.join(IN_HOME)));
+    let user_home = named().is_none().then(sudo::home).flatten();
+    let mut paths = Vec::from_iter(user_home.map(|home| home.join(IN_HOME)));
     paths.push(path()?);
     paths.dedup();
     Ok(paths)

@@ -30,13 +30,13 @@ use trireme_tls::{
 };
 
 pub use certificate::{is_issued_by, is_key_of, names_in};
-pub use holder::{Holder, Names, OF_SERVERS, OF_STORES};
+pub use holder::{Holder, Names, SERVER_HOLDERS, STORE_HOLDERS};
 pub use integrity::read_trusted;
 pub use keys::new_encryption_key;
 pub use trireme_formats::key_files::{ENCRYPTION_KEY, EXTERNAL, SHARED, VOUCHED, parse_encryption_keys};
 
 /// Default validity of certificates.
-pub const VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const VALIDITY: Duration = Duration::from_hours(365 * 24);
 
 /// Files that dedicated store members share. Giving them the store CA's key adds no risk, because they
 /// already hold all of the cluster's data.
@@ -107,7 +107,7 @@ impl Pki {
         files::chosen_directory(&self.directory)?;
         self.ensure_authority("ca", "kubernetes", now)?;
         self.ensure_authority("store-ca", "trireme-store", now)?;
-        for IdentityFiles { cert, key } in OF_SERVERS.map(|holder| self.identity_files(holder)) {
+        for IdentityFiles { cert, key } in SERVER_HOLDERS.map(|holder| self.identity_files(holder)) {
             // Half of a pair may be somebody else's file.
             match (cert.exists(), key.exists()) {
                 (true, false) => files::set_aside(&cert)?,
@@ -115,7 +115,7 @@ impl Pki {
                 _ => {}
             }
         }
-        self.issue(&OF_SERVERS, names, now)?;
+        self.issue(&SERVER_HOLDERS, names, now)?;
         self.ensure_account_key()?;
         self.ensure_encryption_key(random)
     }
@@ -247,7 +247,7 @@ impl Pki {
 
     /// Returns the validity period of each leaf certificate in the directory.
     pub fn ends(&self) -> Vec<Validity> {
-        self.validities(OF_SERVERS.iter().map(|holder| holder.file()))
+        self.validities(SERVER_HOLDERS.iter().map(|holder| holder.file()))
     }
 
     /// Returns the validity periods of the CAs, which aren't renewed automatically.
@@ -337,7 +337,7 @@ impl Pki {
         }
         // Don't replace a missing CA if certificates that it signed exist, because a new CA would
         // invalidate them.
-        let mut signed = OF_SERVERS.iter().filter(|holder| holder.ca() == file);
+        let mut signed = SERVER_HOLDERS.iter().filter(|holder| holder.ca() == file);
         if let Some(holder) = signed.find(|holder| self.path(&format!("{}.crt", holder.file())).exists()) {
             bail!(
                 "{} is missing, but {}.crt, which that CA has signed, is there: restore the CA, or use an empty directory for \
@@ -443,7 +443,7 @@ fn read_key(path: &Path) -> anyhow::Result<rcgen::KeyPair> {
 
 /// Returns the names of all keys and certificates that a PKI directory can have.
 pub fn file_names() -> impl Iterator<Item = String> {
-    let own = OF_SERVERS
+    let own = SERVER_HOLDERS
         .into_iter()
         .flat_map(|holder| ["crt", "key"].map(|end| format!("{}.{end}", holder.file())));
     SHARED

@@ -20,11 +20,11 @@ const REPLACED: &str = "advertise-address authentication-kubeconfig authorizatio
     service-account-key-file service-account-private-key-file service-account-signing-key-file tls-cert-file \
     tls-private-key-file use-service-account-credentials v";
 /// Flags of kube-controller-manager that `trireme server` has too.
-const OF_CONTROLLERS: &str = "cluster-cidr service-cluster-ip-range node-monitor-period node-monitor-grace-period \
+const CONTROLLER_FLAGS: &str = "cluster-cidr service-cluster-ip-range node-monitor-period node-monitor-grace-period \
     node-startup-grace-period node-eviction-rate secondary-node-eviction-rate large-cluster-size-threshold \
     unhealthy-zone-threshold";
 /// Flags of kube-controller-manager and kube-scheduler that concern only their own processes and ports.
-const OF_PROCESS: &str = "leader-elect-* kube-api-* concurrent-* tls-* authentication-* authorization-* requestheader-* \
+const PROCESS_FLAGS: &str = "leader-elect-* kube-api-* concurrent-* tls-* authentication-* authorization-* requestheader-* \
     contention-profiling log-* logging-format vmodule";
 /// Flags whose values say what Trireme always does.
 const BUILT_IN: &[(&str, &str)] = &[
@@ -101,7 +101,7 @@ impl Sorted {
                     continue;
                 }
                 let is_shared = match component.name {
-                    CONTROLLERS => is_among(name, OF_CONTROLLERS),
+                    CONTROLLERS => is_among(name, CONTROLLER_FLAGS),
                     SCHEDULER => name == "config",
                     _ => true,
                 };
@@ -177,7 +177,7 @@ impl Sorted {
     /// Records a flag that `trireme server` doesn't have.
     /// Its value is never reported, because it may be a secret.
     fn leave_out(&mut self, component: &Component, name: &str, value: &str) {
-        if component.name != API_SERVER && is_among(name, OF_PROCESS) {
+        if component.name != API_SERVER && is_among(name, PROCESS_FLAGS) {
             let reason = "the controllers and the scheduler run in the server's process";
             return self.ignore(reason, format!("--{name}"));
         }

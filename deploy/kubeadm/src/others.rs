@@ -24,7 +24,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     let pods = StaticPods(&options.from);
     pods.check()?;
     let api = Component::read(directory, API_SERVER)?;
-    let of_kubelet = endpoint_in(&directory.join("kubelet.conf"))?;
+    let kubelet_endpoint = endpoint_in(&directory.join("kubelet.conf"))?;
     let steps = Steps::begin("stepping down:");
     let manifest = pods.etcd()?;
     let urls = match (Progress::read(directory)?, &manifest) {
@@ -72,7 +72,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     }
     steps.step("stopping the control plane", pods.stop(&ALL)).await?;
     steps.finish("this control plane has stepped down; the others go on serving");
-    if of_kubelet.is_some_and(|endpoint| Some(host(&endpoint)) == api.value("advertise-address")) {
+    if kubelet_endpoint.is_some_and(|endpoint| Some(host(&endpoint)) == api.value("advertise-address")) {
         println!(
             "WARNING: this machine's kubelet uses only the API server that has stopped. Its node isn't ready until \
              `trireme kubeadm import --join`, and its pods are evicted after five minutes"

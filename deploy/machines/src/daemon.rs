@@ -49,13 +49,13 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     if let Some(Err(error)) = local.as_ref().map(|local| crate::proxy::adopt(local.pki())) {
         eprintln!("warning: failed to use the saved HTTP proxy: {}", explain(&error));
     }
-    let of_server = match &command {
+    let server_file = match &command {
         Command::Server(ServerRole::Run(server)) => Some(server.file.clone()),
         _ => None,
     };
     // A process keeps its sandbox when it re-executes itself.
     // So if new settings change the unit, it leaves the restart to systemd.
-    let restart = || match &of_server {
+    let restart = || match &server_file {
         Some(file) if readiness::refresh_unit(machine::Part::Server, file) => Ok(ExitCode::SUCCESS),
         _ => Err(restart()),
     };

@@ -24,7 +24,7 @@ use x509_parser::extensions::GeneralName;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only API servers have certificates for this name.
-pub const OF_API_SERVERS: &str = "kubernetes.default.svc";
+pub const API_SERVER_NAME: &str = "kubernetes.default.svc";
 
 /// An unverified server. It has only proved that it has the private key for its certificate.
 pub struct UnverifiedServer {
@@ -134,7 +134,7 @@ impl UnverifiedServer {
             verifier.verify_server_cert(&self.chain[0], &self.chain[1..], &name, &[], UnixTime::now())?;
             anyhow::Ok(())
         };
-        is_valid_for(OF_API_SERVERS)
+        is_valid_for(API_SERVER_NAME)
             .with_context(|| format!("failed to check the certificate of {}", self.called))?;
         if is_valid_for(host(&self.called)).is_ok() {
             return Ok(self.called.clone());

@@ -107,21 +107,21 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
         }
         None => {
             let mut subject = options.subject()?;
-            let mut of_cluster = Vec::new();
+            let mut cluster_findings = Vec::new();
             if subject.pki.is_some() && directories.admin().exists() {
-                (of_cluster, subject) =
+                (cluster_findings, subject) =
                     cluster::examine(&Source::from_file(&directories.admin()), subject).await?;
             } else if subject.pki.is_some() && subject.node.is_some() {
-                of_cluster.push(cluster::own_node(&directories.node()?).await);
+                cluster_findings.push(cluster::own_node(&directories.node()?).await);
             }
-            let of_certificates = match subject.pki {
+            let certificate_findings = match subject.pki {
                 Some(_) => certificates::examine(directories).await?,
                 None => Vec::new(),
             };
             [
                 options.examine_machine(subject).await,
-                of_certificates,
-                of_cluster,
+                certificate_findings,
+                cluster_findings,
             ]
             .concat()
         }

@@ -255,9 +255,9 @@ mod tests {
         let flags = "init --name m1 --endpoint a --node-startup-grace-period 60s --service-cidr 10.96.0.0/16 --foreground";
         let applied = given(flags).apply(Part::Server, SERVER).expect("applied");
         assert_eq!((applied.text.as_str(), applied.changes.len()), (SERVER, 0));
-        let of_store = SERVER.replace("m1", "store/m1");
-        let applied = given("join a --store --name m1").apply(Part::Server, &of_store);
-        assert_eq!(applied.expect("applied").text, of_store);
+        let store_config = SERVER.replace("m1", "store/m1");
+        let applied = given("join a --store --name m1").apply(Part::Server, &store_config);
+        assert_eq!(applied.expect("applied").text, store_config);
     }
 
     #[test]

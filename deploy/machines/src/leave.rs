@@ -14,7 +14,7 @@ mod traces;
 mod verdict;
 
 use crate::cli::Leave;
-use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place, names};
+use crate::ownership::{CLAIMS, NODE_PLACES, Ownership, Place, names};
 use crate::survivors::Survivors;
 use crate::unfinished::LEAVE_MARKER;
 use crate::upgrade::release::previous_of;
@@ -355,7 +355,7 @@ impl Leaving {
         let pki = &self.directories.pki;
         let mut places = Vec::new();
         if self.agent.is_some() || directories.config(Part::Agent).exists() {
-            places.extend(OF_NODE);
+            places.extend(NODE_PLACES);
             places.extend((!keep_volumes).then_some(Place::Volumes));
         }
         // Delete the store before the keys. After an interruption, the keys are what shows that the store

@@ -30,7 +30,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
             .then(|| api::for_server(&env, &server))
             .transpose()?;
         let repair_images = || migrations::images::repair(&env, &server);
-        let of_control_plane = async {
+        let control_plane_tasks = async {
             let Some(client) = &client else { return };
             tokio::join!(
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
@@ -46,7 +46,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
             supervise(UNIT, || store::follow(&env, &server, client.as_ref())),
             supervise(UNIT, || records::keep(&env, &server)),
             supervise(UNIT, || convergence::release::follow(&env, &server)),
-            of_control_plane,
+            control_plane_tasks,
         );
         Ok(())
     };

@@ -21,7 +21,7 @@ use trireme_host::files;
 /// The file with the claims, in the PKI directory.
 pub const CLAIMS: &str = "foreign-files.json";
 /// The places of a node, apart from its volumes. Those with mounts come before the sources of these mounts.
-pub const OF_NODE: [Place; 4] = [Place::Kubelet, Place::Runtime, Place::Agent, Place::Logs];
+pub const NODE_PLACES: [Place; 4] = [Place::Kubelet, Place::Runtime, Place::Agent, Place::Logs];
 
 /// A directory in which Trireme creates files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,9 @@ impl Ownership {
         }
         if is_new(Part::Agent) && !CertificatePurpose::Client.file(&directories.agent_data).exists() {
             refuse_collisions(&directories.agent_data)?;
-            OF_NODE.into_iter().try_for_each(|place| ownership.claim(place))?;
+            NODE_PLACES
+                .into_iter()
+                .try_for_each(|place| ownership.claim(place))?;
         }
         Ok(ownership)
     }
@@ -206,9 +208,9 @@ fn is_of_store(path: &Path) -> bool {
 
 /// The agent deletes what belongs to no pod from `pods`.
 fn refuse_collisions(data: &Path) -> anyhow::Result<()> {
-    let of_pods = names::matching(data, r"pods/UID|lost\+found")?;
+    let pod_directories = names::matching(data, r"pods/UID|lost\+found")?;
     let mut foreign = files::entries(&data.join("pods"))?;
-    foreign.retain(|path| !of_pods.contains(path));
+    foreign.retain(|path| !pod_directories.contains(path));
     if let Some(path) = foreign.first() {
         bail!(
             "{} isn't Trireme's, and the agent would replace it; choose another directory with --agent-data",

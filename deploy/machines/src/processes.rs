@@ -160,8 +160,8 @@ pub fn for_part(pki: &Path, part: Part) -> Option<Running> {
     let file = config(pki, part);
     let runs_part = |process: &Running| process.config_of(part) == Some(&file);
     // Also ask systemd, because settings such as `PrivateTmp` give a unit its own mount namespace.
-    let of_unit = || Running::from_pid(systemd::main_pid(pki, part)?).filter(runs_part);
-    here(&runs_part).next().or_else(of_unit)
+    let unit_process = || Running::from_pid(systemd::main_pid(pki, part)?).filter(runs_part);
+    here(&runs_part).next().or_else(unit_process)
 }
 
 /// Finds the child process of `supervisor` that runs `part`, in any namespace.

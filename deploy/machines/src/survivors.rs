@@ -237,12 +237,12 @@ mod tests {
             log_end: None,
             ..at(0, 0)
         });
-        assert!(matches!(
+        std::assert_matches!(
             survivors([starting]).check_reset(),
             Err(Objection::Unknown { .. })
-        ));
+        );
         let objection = survivors([recovered_from(OURS, end(2, 50))]).check_reset();
-        assert!(matches!(objection, Err(Objection::Recovered { .. })));
+        std::assert_matches!(objection, Err(Objection::Recovered { .. }));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_host::durations::duration;
 
-const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+const DEFAULT_INTERVAL: Duration = Duration::from_hours(6);
 pub const KEEP: usize = 28;
 
 /// The cluster's scheduled backups. It holds no secret, only the paths of files.

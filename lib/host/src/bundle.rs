@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// Where installations put the binary by default.
 const INSTALLED: [&str; 2] = ["/usr/local/bin/trireme", "/usr/bin/trireme"];
 /// The `PATH` of sudo, cron or an ordinary user lacks some of these.
-const OF_THE_MACHINE: [&str; 6] = [
+const SYSTEM_DIRECTORIES: [&str; 6] = [
     "/usr/local/sbin",
     "/usr/local/bin",
     "/usr/sbin",
@@ -58,7 +58,7 @@ fn search_path(bundle: &Path, path: Option<&OsStr>) -> Option<Vec<PathBuf>> {
         return None;
     }
     let mut directories = vec![runtime];
-    for directory in given.into_iter().chain(OF_THE_MACHINE.map(PathBuf::from)) {
+    for directory in given.into_iter().chain(SYSTEM_DIRECTORIES.map(PathBuf::from)) {
         if !directory.starts_with(bundle) && !directories.contains(&directory) {
             directories.push(directory);
         }

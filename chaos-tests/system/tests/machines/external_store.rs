@@ -89,9 +89,9 @@ fn the_store_moves_to_machines_of_its_own() {
     drop(moving);
     server.kubectl("create configmap after");
     let members = server.trireme("server list");
-    let of_server = |line: &&str| line.starts_with(server.name());
-    let mut of_store = members.lines().filter(|line| !of_server(line));
-    assert!(of_store.any(|line| line.contains("leader")), "{members}");
+    let is_on_server = |line: &&str| line.starts_with(server.name());
+    let mut store_lines = members.lines().filter(|line| !is_on_server(line));
+    assert!(store_lines.any(|line| line.contains("leader")), "{members}");
     assert_eq!(members.matches("voter").count(), 0, "{members}");
     let found = server.kubectl("get configmaps -o name");
     assert_eq!(found.matches("/during-").count(), written, "{found}");

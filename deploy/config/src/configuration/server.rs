@@ -6,7 +6,7 @@ use crate::flags::{
 };
 use crate::machine::check_name;
 use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
-use crate::pki::{Holder, Names, OF_SERVERS, OF_STORES};
+use crate::pki::{Holder, Names, SERVER_HOLDERS, STORE_HOLDERS};
 use anyhow::{Context as _, bail};
 use std::net::{IpAddr, SocketAddr};
 
@@ -187,7 +187,11 @@ impl Server {
 
     /// Returns the components for which this machine needs certificates.
     pub fn holders(&self) -> &'static [Holder] {
-        if self.store_only { &OF_STORES } else { &OF_SERVERS }
+        if self.store_only {
+            &STORE_HOLDERS
+        } else {
+            &SERVER_HOLDERS
+        }
     }
 
     /// Returns the listen addresses with this server's IP address replaced by `address`.

@@ -49,7 +49,7 @@ pub enum Holder {
 }
 
 /// Every certificate of a server.
-pub const OF_SERVERS: [Holder; 7] = [
+pub const SERVER_HOLDERS: [Holder; 7] = [
     Holder::ApiServer,
     Holder::KubeletClient,
     Holder::Admin,
@@ -59,7 +59,7 @@ pub const OF_SERVERS: [Holder; 7] = [
     Holder::StoreClient,
 ];
 /// The certificates of a machine with only a store member.
-pub const OF_STORES: [Holder; 2] = [Holder::StoreMember, Holder::StoreClient];
+pub const STORE_HOLDERS: [Holder; 2] = [Holder::StoreMember, Holder::StoreClient];
 
 impl Holder {
     pub(super) fn file(self) -> &'static str {

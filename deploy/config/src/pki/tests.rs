@@ -1,4 +1,4 @@
-use super::{Holder, Names, OF_SERVERS, Pki, VALIDITY};
+use super::{Holder, Names, Pki, SERVER_HOLDERS, VALIDITY};
 use jiff::{Timestamp, ToSpan as _};
 use std::os::unix::fs::PermissionsExt as _;
 use support::Random;
@@ -70,13 +70,13 @@ fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
     pki.ensure(&[], &Random::from_os(), now).expect("made");
     let wanted = Names::from_addresses(&["10.0.0.9".parse().expect("an address")]);
     let renew = |endpoints: &[String], now| {
-        let renewed = pki.renew(&OF_SERVERS, &wanted, endpoints, now);
+        let renewed = pki.renew(&SERVER_HOLDERS, &wanted, endpoints, now);
         renewed.expect("renewed")
     };
     assert!(renew(&[], now).is_empty());
     assert_eq!(renew(&["api.example.com".to_owned()], now), ["apiserver"]);
     let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
-    assert_eq!(renew(&[], now + hours.hours()).len(), OF_SERVERS.len());
+    assert_eq!(renew(&[], now + hours.hours()).len(), SERVER_HOLDERS.len());
     let names = names(&pki, Holder::ApiServer);
     assert!(names.iter().any(|name| name == "10.0.0.9"), "{names:?}");
 }
@@ -92,7 +92,7 @@ fn a_running_server_adds_the_name_in_its_cluster_domain() {
         ..Names::from_addresses(&[])
     };
     assert_eq!(
-        pki.renew(&OF_SERVERS, &wanted, &[], now).expect("renewed"),
+        pki.renew(&SERVER_HOLDERS, &wanted, &[], now).expect("renewed"),
         ["apiserver"]
     );
     assert!(names(&pki, Holder::ApiServer).contains(&"kubernetes.default.svc.example.test".to_owned()));
@@ -181,7 +181,7 @@ fn invalid(pki: &Pki, now: Timestamp) -> Vec<&'static str> {
 }
 
 fn renew(pki: &Pki, now: Timestamp) -> Vec<&'static str> {
-    pki.renew(&OF_SERVERS, &Names::from_addresses(&[]), &[], now)
+    pki.renew(&SERVER_HOLDERS, &Names::from_addresses(&[]), &[], now)
         .expect("renewed")
 }
 
@@ -237,7 +237,7 @@ fn keys_that_start_in_the_future_are_mended() {
     let [now, ahead] =
         ["2027", "2041"].map(|year| format!("{year}-01-01T00:00:00Z").parse().expect("a time"));
     pki.ensure(&[], &Random::from_os(), ahead).expect("made");
-    assert_eq!(renew(&pki, now).len(), OF_SERVERS.len());
+    assert_eq!(renew(&pki, now).len(), SERVER_HOLDERS.len());
     assert_eq!(invalid(&pki, now), ["ca", "store-ca"]);
     let trusted = pem::parse_many(pki.ca_for_clients(now).expect("ca")).expect("PEM");
     let (_, copy) = x509_parser::parse_x509_certificate(trusted[1].contents()).expect("a copy");

@@ -362,13 +362,13 @@ impl WayBack<'_> {
         let directory = self.pods.0;
         let api = Component::read(self.pods.0, API_SERVER)?;
         let due = |margin: SignedDuration| {
-            let of_api = [
+            let api_flags = [
                 "tls-cert-file",
                 "etcd-certfile",
                 "kubelet-client-certificate",
                 "proxy-client-cert-file",
             ];
-            let all = of_api.map(|flag| (&api, flag)).into_iter();
+            let all = api_flags.map(|flag| (&api, flag)).into_iter();
             for (component, flag) in
                 all.chain(["cert-file", "peer-cert-file"].map(|flag| (&self.manifest, flag)))
             {

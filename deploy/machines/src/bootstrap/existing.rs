@@ -2,7 +2,7 @@
 //! joining another one.
 
 use crate::cli::{LOCAL_CLUSTER, Machine};
-use crate::discovery::{self, OF_API_SERVERS, UnverifiedServer};
+use crate::discovery::{self, API_SERVER_NAME, UnverifiedServer};
 use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -77,7 +77,7 @@ async fn running(file: &ClusterFile, server: &Server) -> Option<Exists> {
         let part = "an API server";
         found
             .names()
-            .contains(&OF_API_SERVERS.to_owned())
+            .contains(&API_SERVER_NAME.to_owned())
             .then_some(Exists::Running { part, host })
     });
     let listed = [Role::Server, Role::Store, Role::Node]

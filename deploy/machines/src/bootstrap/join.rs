@@ -32,7 +32,7 @@ use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
-use trireme_config::pki::{Holder, OF_STORES, Pki, mode_of, read_trusted};
+use trireme_config::pki::{Holder, Pki, STORE_HOLDERS, mode_of, read_trusted};
 use trireme_config::store::StoreClient;
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
@@ -379,7 +379,7 @@ impl<'a> Joining<'a> {
                     .with_context(|| format!("{name} is missing from the shared keys"))?;
                 ownership.put_key(name, text, mode_of(name))?;
             }
-            pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
+            pki.issue(&STORE_HOLDERS, &server.names()?, Timestamp::now())?;
             anyhow::Ok(server)
         };
         let mut server = steps

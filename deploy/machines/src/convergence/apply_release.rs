@@ -28,8 +28,10 @@ pub(super) async fn check(access: &Access, record: &Record, release: &WantedRele
     let nodes = access.real_nodes().await?.into_iter();
     // A kubelet follows no order.
     let nodes = nodes.filter(|node| crate::desired::state::report_of(node).is_some());
-    let of_nodes = nodes.filter_map(|node| Some(node.status?.node_info?.architecture));
-    let all = servers.map(|server| server.architecture).chain(of_nodes);
+    let node_architectures = nodes.filter_map(|node| Some(node.status?.node_info?.architecture));
+    let all = servers
+        .map(|server| server.architecture)
+        .chain(node_architectures);
     // The stored record of a machine that has long been down may name no architecture.
     let all = BTreeSet::from_iter(all.filter(|name| !name.is_empty()));
     release.check(&all)?;

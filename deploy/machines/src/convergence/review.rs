@@ -73,7 +73,7 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
         let before = before.and_then(|values| settings::agent_from(&values, server).ok());
         anyhow::Ok((before, settings::agent_from(&after, server)?))
     };
-    let of_node = |(before, after): &(Option<_>, _), facts: &NodeFacts| {
+    let review_node = |(before, after): &(Option<_>, _), facts: &NodeFacts| {
         check::for_node(
             before.as_ref().map(|agent| (agent, former.as_ref())),
             (after, Some(server)),
@@ -86,8 +86,8 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
     )?;
     let known = common.0.as_ref().map(check::for_all_nodes).unwrap_or_default();
     all.include("nodes", check::for_all_nodes(&common.1).without(&known));
-    let of_all = of_node(&common, &NodeFacts::default());
-    all.include("nodes", of_all.clone());
+    let common_findings = review_node(&common, &NodeFacts::default());
+    all.include("nodes", common_findings.clone());
     for name in BTreeSet::from_iter(facts.nodes.keys().chain(wanted.nodes.machines.keys())) {
         let has_own = wanted.nodes.machines.contains_key(name)
             || present.is_some_and(|state| state.nodes.machines.contains_key(name));
@@ -99,11 +99,11 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
                 )
             })
             .transpose()?;
-        let found = of_node(
+        let found = review_node(
             own.as_ref().unwrap_or(&common),
             &facts.nodes.get(name).copied().unwrap_or_default(),
         );
-        all.include(&format!("node {name}"), found.without(&of_all));
+        all.include(&format!("node {name}"), found.without(&common_findings));
     }
     Ok(all)
 }

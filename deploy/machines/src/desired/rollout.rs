@@ -118,13 +118,13 @@ impl Rollout {
         let Some(stored) = record.read().await? else {
             return Ok(None);
         };
-        let of_servers = record.store.below::<Outcome>(UPGRADES).await?;
-        let of_servers = of_servers.into_iter().map(|note| (note.key, note.content));
-        let of_nodes = nodes
+        let server_outcomes = record.store.below::<Outcome>(UPGRADES).await?;
+        let server_outcomes = server_outcomes.into_iter().map(|note| (note.key, note.content));
+        let node_outcomes = nodes
             .iter()
             .filter_map(|node| Some((node.name_any(), report_of(node)?.upgrade?)));
         Ok(Some(Self {
-            failed_upgrade: failed_upgrade(of_servers.chain(of_nodes).collect()),
+            failed_upgrade: failed_upgrade(server_outcomes.chain(node_outcomes).collect()),
             pending_upgrade: PendingUpgrade::from_record(&record, nodes).await?,
             ..Self::from_record(&record, &stored.state, nodes).await?
         }))

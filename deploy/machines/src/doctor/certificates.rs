@@ -44,7 +44,7 @@ pub async fn examine(directories: &Directories) -> anyhow::Result<Vec<Finding>> 
         let agent = directories.node()?;
         all.extend(
             CertificatePurpose::ALL
-                .map(|purpose| of_node(&agent, purpose))
+                .map(|purpose| node_certificate(&agent, purpose))
                 .into_iter()
                 .flatten(),
         );
@@ -56,7 +56,7 @@ pub async fn examine(directories: &Directories) -> anyhow::Result<Vec<Finding>> 
         .collect())
 }
 
-fn of_node(agent: &Agent, purpose: CertificatePurpose) -> Option<Dated> {
+fn node_certificate(agent: &Agent, purpose: CertificatePurpose) -> Option<Dated> {
     let file = purpose.file(&agent.directories.data);
     let certificate = PeerIdentity::from_pem(&files::read(&file).ok()?)?;
     Some(Dated {

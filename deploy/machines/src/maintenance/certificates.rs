@@ -17,9 +17,9 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(2);
 const CLOCK_STEP: SignedDuration = SignedDuration::from_mins(1);
 /// A warning is logged for a certificate that expires within this time, because it should have
 /// been renewed already.
-const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_hours(30 * 24);
 /// Interval between warnings.
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// Renews certificates until dropped.
 pub async fn renew(env: &Env, server: &Server) {

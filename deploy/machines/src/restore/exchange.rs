@@ -27,7 +27,7 @@ const REPLACED: &str = "replaced-";
 const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. `store.snapshot` may be
 /// left from a restore long ago.
-const OF_CLUSTER: [&str; 6] = [
+const CLUSTER_FILES: [&str; 6] = [
     "admin.conf",
     MEMBERS,
     "next",
@@ -190,7 +190,7 @@ impl Exchange {
     fn former_keys(&self) -> Vec<PathBuf> {
         let pki = &self.directories.pki;
         file_names()
-            .chain(OF_CLUSTER.map(str::to_owned))
+            .chain(CLUSTER_FILES.map(str::to_owned))
             .map(|name| pki.join(name))
             .chain([moving(pki)])
             .filter(|path| path.exists())

@@ -44,7 +44,7 @@ impl LaterState {
         former: &PreviousConfig,
     ) -> Self {
         let saved = load_record(&machine.directories.pki);
-        let of_store = async {
+        let stored_record = async {
             let server = former.server.as_ref().filter(|_| !exchange.is_repeated())?;
             let store = StoreClient::new(env, server).ok()?;
             cluster_record::fetch(&store, &server.codec(&env.random).ok()?, saved.as_ref())
@@ -52,7 +52,11 @@ impl LaterState {
                 .ok()
         };
         Self {
-            record: timeout(STORE_TIMEOUT, of_store).await.ok().flatten().or(saved),
+            record: timeout(STORE_TIMEOUT, stored_record)
+                .await
+                .ok()
+                .flatten()
+                .or(saved),
             keys: trust::read(&exchange.places_of_former_keys()),
         }
     }

@@ -65,8 +65,8 @@ impl PreviousConfig {
             machine.directories.agent_data.clone_from(&agent.directories.data);
             machine.directories.agent_run.clone_from(&agent.directories.run);
         }
-        let of_server = self.server.as_ref().map(|server| &server.place);
-        if let Some(place) = of_server.or(self.agent.as_ref().map(|agent| &agent.place)) {
+        let server_place = self.server.as_ref().map(|server| &server.place);
+        if let Some(place) = server_place.or(self.agent.as_ref().map(|agent| &agent.place)) {
             machine.place.region = machine.place.region.or_else(|| place.region.clone());
             machine.place.zone = machine.place.zone.or_else(|| place.zone.clone());
         }

@@ -286,7 +286,7 @@ mod tests {
     use jiff::Timestamp;
     use std::path::Path;
     use support::Random;
-    use trireme_config::pki::{Holder, Names, OF_SERVERS, Pki, is_issued_by};
+    use trireme_config::pki::{Holder, Names, Pki, SERVER_HOLDERS, is_issued_by};
 
     fn directory() -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a directory");
@@ -317,7 +317,7 @@ mod tests {
         let sealed = Sealed::new(&keys, "id", directory.path(), &random).expect("sealed");
         let issuer = |step: Step| {
             write(directory.path(), &sealed, step, false);
-            pki.issue_anew(&OF_SERVERS, &names, now).expect("issued");
+            pki.issue_anew(&SERVER_HOLDERS, &names, now).expect("issued");
             pki.identity(Holder::Admin).expect("an identity").cert_pem
         };
         assert!(is_issued_by(&issuer(Step::Trust), &before).expect("certificates"));
