@@ -5,7 +5,7 @@
 //!   One node tries a release, and then all others follow at once.
 //! - A server reports a failed release in both records. Servers never depend on what a node has written.
 //! - A rotation takes many turns, between which the machines have different keys. So all else waits for its end.
-//! - The host of a local cluster takes the turn too ([`crate::upgrade::host`]).
+//! - The host of a local cluster takes the turn too (`upgrade/host.rs`).
 //! - Removals and `--force` take no turn, because they must work in a cluster that is stuck.
 
 mod backend;

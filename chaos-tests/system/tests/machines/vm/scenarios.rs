@@ -370,17 +370,6 @@ fn delete_cluster(machine: &Machine, before: &Inventory) -> anyhow::Result<()> {
 
 /// Removes the machines from the last to the first, as the page about operations describes it.
 fn leave(report: &mut Report, machines: &[Machine], before: &[Inventory], workload: &Workload) {
-    leave_then(report, machines, before, workload, "true");
-}
-
-/// Like [`leave`], and runs the command `then` on each machine before it is inspected.
-fn leave_then(
-    report: &mut Report,
-    machines: &[Machine],
-    before: &[Inventory],
-    workload: &Workload,
-    then: &str,
-) {
     for (index, (machine, before)) in machines.iter().zip(before).enumerate().rev() {
         let name = machine.name();
         report.step(&format!("{name} leaves"), || {
@@ -391,7 +380,6 @@ fn leave_then(
                 machine.enter("sudo trireme leave")?;
                 workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
             }
-            machine.query(then)?;
             before.expect_nothing_new(machine)
         });
     }
