@@ -1,4 +1,6 @@
 //! Copies of the files that a server's settings name. They return to their original paths.
+//!
+//! A relative path or a very large file is left out, with a warning.
 
 use anyhow::Context as _;
 use base64::Engine as _;

@@ -2,6 +2,9 @@
 //!
 //! If the buffer is full, the watch ends, and later resumes where it was.
 //! If the store has compacted that revision by then, a new full backup follows.
+//!
+//! A change has the time at which this server saw it. So for a time at which it was behind, a restore gives an earlier
+//! state.
 
 use super::{Shipper, fingerprint};
 use crate::layout::{self, Batch, Changes, Segment};

@@ -1,4 +1,6 @@
 //! Updates that make the cluster destroy data. An undo refuses them.
+//!
+//! An undo is made in haste after a mistake, and lost data is the one thing that no further undo brings back.
 
 use super::manifest::{built_in_kind, has_ended};
 use super::stateful_set::ordinals;

@@ -1,4 +1,8 @@
 //! Talks to the etcd of kubeadm's control plane, with kube-apiserver's certificate.
+//!
+//! Reads are repeated while etcd elects a leader. Before `--join` stops an etcd of another cluster, that etcd must
+//! refuse connections or stay unavailable for as long. If it can't be asked, for example because a certificate has
+//! expired, the command fails.
 
 use super::kubeadm::{API_SERVER, Component};
 use anyhow::Context as _;

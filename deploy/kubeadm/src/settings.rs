@@ -1,4 +1,6 @@
 //! Derives the keys and flags of `trireme server` from kubeadm's control plane.
+//!
+//! An imported server gets `cni: none`, and `kubelet-insecure-tls` unless kube-apiserver verified the kubelets.
 
 use super::flags::{Setting, Sorted};
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER, endpoint_in};

@@ -2,6 +2,8 @@
 //!
 //! A restore often follows the loss of the store, so each server keeps a copy beside its keys. The copy also
 //! says which cluster the machine belongs to.
+//!
+//! So a restore keeps the revocations that came after its backup, which would otherwise give their access back.
 
 use apiserver_server::{Codec, RevocationList};
 use bytes::Bytes;

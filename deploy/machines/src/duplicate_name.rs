@@ -1,4 +1,6 @@
 //! Keeps two machines from running under one name, as happens to machines from one image.
+//!
+//! An agent stops if another machine already runs as its node.
 
 use crate::desired::state::reporting_address;
 use crate::discovery::UnverifiedServer;

@@ -4,6 +4,9 @@
 //! Each component is queried directly, so that an unreachable one is shown as such. Whatever can't be
 //! determined is recorded as unknown. [`problems`] adds this to the API server's diagnosis, [`verdict`] and
 //! [`regions`] evaluate the result, and [`text`] formats it.
+//!
+//! A dead API server counts until it is removed, and then until its lease expires, because the Service `kubernetes`
+//! still sends clients there. A machine without a region may be in any.
 
 mod problems;
 mod regions;

@@ -2,6 +2,9 @@
 //!
 //! A proxy's URL may have a password. So it is never printed, and is saved in a file that only root can read.
 //! The processes read that themselves: as an `EnvironmentFile`, it would override an operator's `Environment=`.
+//!
+//! `NO_PROXY` also gets the cluster's own addresses and names. Traffic between machines never uses a proxy, and pods
+//! don't inherit the variables. A command without the variables keeps the saved file.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,8 @@
 //!
 //! Only new problems count, so an old one doesn't keep its own repair out. A check without a result is a
 //! problem too.
+//!
+//! A step that makes the cluster worse is undone by its caller.
 
 mod attempts;
 mod silence;

@@ -1,5 +1,8 @@
 //! `trireme server rejoin`: sets this machine's store aside, and starts its server with the data
 //! of the other members.
+//!
+//! It needs no token, keeps the machine's keys, settings, pods and volumes, and can be repeated. The member gets a new
+//! id, so no vote counts twice. When the command gives up waiting, the transfer goes on.
 
 use crate::bootstrap::start::{Membership, wait_in_foreground};
 use crate::foreground::Children;

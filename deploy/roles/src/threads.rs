@@ -2,6 +2,10 @@
 //!
 //! A tokio runtime can't interrupt a task, but the kernel can interrupt a thread.
 //! So a long plan or a large list in one component never delays Raft, leases or health checks in another.
+//!
+//! In a server, the store, the API server, the scheduler, the controllers and the elections each have a runtime. The
+//! threads of the scheduler and the controllers preempt no other when they wake, so on a busy machine they work in
+//! batches.
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;

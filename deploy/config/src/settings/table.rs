@@ -1,4 +1,7 @@
 //! The row of each setting.
+//!
+//! A setting has exactly one, with its scope, its range, and what restores and twins do with it. So no command has a
+//! list of its own that could miss a new setting.
 
 use super::Mutability::{self, ByCommand, Fixed, Free, Growing, Guarded, Kept, Merged};
 use super::Range::{

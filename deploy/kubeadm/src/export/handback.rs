@@ -2,6 +2,11 @@
 //!
 //! Only the last server restores etcd. The others join that etcd without their old data, so there
 //! is one cluster.
+//!
+//! The export is first tried while the server serves. Then the server stops, every write is exported, etcd is restored
+//! as a new cluster, and the manifests move back. Until that has finished, the server refuses to start. Its keys and
+//! store are set aside, and backups and the history stay. The `etcd.yaml` of the other machines gets a new
+//! `--initial-cluster` and `--initial-cluster-state`.
 
 use crate::etcd::{self, Change, Etcd};
 use crate::kubeadm::{API_SERVER, Component, ETCD};

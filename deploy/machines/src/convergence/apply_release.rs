@@ -1,4 +1,7 @@
 //! The part of `trireme apply` that upgrades all machines.
+//!
+//! It changes nothing if a binary doesn't fit its machines' architecture. If this machine can't get a binary, that is
+//! only a warning, and each machine checks again before it installs anything.
 
 use crate::access::Access;
 use crate::desired::order::{Order, UpgradeStatus};

@@ -2,6 +2,8 @@
 //!
 //! It follows the servers' [directive](super::directive), and reports in an annotation of its Node. It
 //! restarts when the servers say so, unless it expects harm. Pods keep running.
+//!
+//! Only the keys that the cluster file names count as its drift.
 
 use super::directive::{Directive, NAME, maps};
 use super::{node_trial, release};

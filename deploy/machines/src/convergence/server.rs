@@ -1,4 +1,7 @@
 //! Keeps a server at the cluster's desired state.
+//!
+//! A server whose trial fails long after the change only keeps its former settings, and the cluster keeps the new
+//! ones. If the rollback replaces a file that the operator has edited, that version is kept as `NAME.rejected`.
 
 use super::coordinator::Coordinator;
 use crate::desired::files::{self, Contents, digest};

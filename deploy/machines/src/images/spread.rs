@@ -3,6 +3,8 @@
 //! A server asks each new or changed node which archives it has. It sends the missing ones, from
 //! its own machine or from another node, and has the outdated ones deleted. Several servers may
 //! do this at the same time.
+//!
+//! Other archives in an agent's directory `images` stay on that node, unless they are named after their own digest.
 
 use super::agent::{Agent, is_foreign, is_rejection};
 use super::catalog::Catalog;

@@ -2,6 +2,9 @@
 //!
 //! One rule holds. Objects, settings and the keys that read them go back in time. Revocations, the schedule of
 //! backups, what describes the machine, and its files stay.
+//!
+//! A restored cluster either takes the original's place, or can't reach it. So a copy gets its own CAs, and loses all
+//! that leads to the original.
 
 use super::amendment::Amendment;
 use super::decryption::Decrypted;

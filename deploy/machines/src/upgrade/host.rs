@@ -1,6 +1,8 @@
 //! The turn of a local cluster's host, which restarts machines from outside.
 //!
 //! The profile's lock excludes only other commands. Servers also restart by themselves, for new settings and keys.
+//!
+//! If the store is too full to record the turn, the host goes ahead while no server has it.
 
 use super::TURN_TIMEOUT;
 use crate::access::Access;
