@@ -136,8 +136,8 @@ async fn reconcile(
 }
 
 /// Returns the record, with the archives on this machine that it doesn't know. It lacks them after a restore,
-/// which takes the record back in time but not the machine's files. `foreign`
-/// collects the user's files that only look like one, such as those that are named after an image's ID.
+/// which takes the record back in time but not the machine's files. `foreign` collects the user's files that only
+/// look like an archive, such as those that are named after an image's ID.
 async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<Catalog> {
     // The files are listed first, so that the record has every load that has written one.
     let mut found = archives(server)?;

@@ -25,8 +25,8 @@ const STORE_STAGE: &str = ".trireme-restore-store";
 const REPLACED: &str = "replaced-";
 /// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it.
 const INCOMPLETE: &str = ".restoring";
-/// Files in the PKI directory, other than keys, that belong to the former cluster. `store.snapshot` may be
-/// left from a restore long ago.
+/// Files in the PKI directory, other than keys, that belong to the former cluster. `store.snapshot` may be left
+/// from a restore long ago.
 const CLUSTER_FILES: [&str; 6] = [
     "admin.conf",
     MEMBERS,

@@ -131,8 +131,7 @@ pub struct Keys {
     /// The front-proxy CA, if the cluster has one.
     /// It signs the client certificate for calls to aggregated API servers.
     pub front_proxy: Option<Pair>,
-    /// The keys that encrypt Secrets. A stored rotation may lack them, and then leaves them
-    /// unchanged.
+    /// The keys that encrypt Secrets. A stored rotation may lack them, and then leaves them unchanged.
     #[serde(default)]
     encryption: Option<Encryption>,
 }

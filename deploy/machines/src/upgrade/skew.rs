@@ -36,8 +36,8 @@ const MAX_NAMED: usize = 10;
 #[derive(Debug, thiserror::Error)]
 #[error(
     "a rolling upgrade starts from {OLDEST_PEER} or later, but {0}; nothing was changed. Upgrade to {OLDEST_PEER} first, \
-     with the binary of that release. Or stop all machines, and then start all with the new binary; see \
-     docs/upgrades.md"
+     with the binary of that release. Or stop all machines, and then start all with the new binary. The manual's \
+     page on upgrades has the steps"
 )]
 pub struct TooOld(String);
 
@@ -120,7 +120,7 @@ impl Versions {
         self.0.insert((machine.to_owned(), version.to_owned()));
     }
 
-    /// Like [`Self::check`], but lets a machine go back to a release that is itself too old, as its peers' is.
+    /// Like [`Self::check`], but lets a machine go back to a release that is too old itself, to match its peers.
     pub fn check_for(&self, release: &Release) -> Result<(), TooOld> {
         if is_too_old(&release.version) {
             return Ok(());
