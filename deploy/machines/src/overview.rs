@@ -4,6 +4,9 @@
 //! Each component is queried directly, so that an unreachable one is shown as such. Whatever can't be
 //! determined is recorded as unknown. [`problems`] adds this to the API server's diagnosis, [`verdict`] and
 //! [`regions`] evaluate the result, and [`text`] formats it.
+//!
+//! A dead API server counts until it is removed, and then until its lease expires, because the Service `kubernetes`
+//! still sends clients there. A machine without a region may be in any.
 
 mod problems;
 mod regions;
@@ -22,6 +25,7 @@ pub use verdict::{MachineNeeded, MachineUnhealthy};
 use crate::access::Access;
 use crate::cluster_record;
 use crate::desired::rollout::Rollout;
+use crate::desired::state::report_of;
 use apiserver_server::store_health::{Quorum, Size, Topology};
 use diagnosis_core::Report;
 use diagnosis_core::size::SIZE;
@@ -146,7 +150,7 @@ pub struct Part {
     /// The name of an API server's machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
-    /// An API server's version of Trireme.
+    /// The version of Trireme. A kubelet has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
     #[serde(flatten)]
@@ -335,6 +339,7 @@ fn node(node: Node) -> Part {
         None => Err("has not reported yet".to_owned()),
     };
     Part {
+        release: report_of(&node).map(|report| report.release),
         place: Location::from_labels(&node.metadata.labels.unwrap_or_default()),
         takes_pods,
         ..Part::new(node.metadata.name.unwrap_or_default(), said)

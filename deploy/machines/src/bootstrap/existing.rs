@@ -2,7 +2,7 @@
 //! joining another one.
 
 use crate::cli::{LOCAL_CLUSTER, Machine};
-use crate::discovery::{self, OF_API_SERVERS, UnverifiedServer};
+use crate::discovery::{self, API_SERVER_NAME, UnverifiedServer};
 use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -55,7 +55,7 @@ pub async fn refuse_second_cluster(machine: &Machine, server: &Server) -> anyhow
 }
 
 /// Fails if the machine's cluster file names another cluster than the one that it is about to join.
-/// Servers of earlier releases don't tell their `cluster`.
+/// `cluster` is unknown if the servers have published no settings.
 pub fn refuse_other_cluster(machine: &Machine, cluster: Option<ClusterId>) -> anyhow::Result<()> {
     let file = machine.cluster_file()?.filter(|_| !is_local());
     match file.and_then(|file| file.metadata.uid).zip(cluster) {
@@ -77,7 +77,7 @@ async fn running(file: &ClusterFile, server: &Server) -> Option<Exists> {
         let part = "an API server";
         found
             .names()
-            .contains(&OF_API_SERVERS.to_owned())
+            .contains(&API_SERVER_NAME.to_owned())
             .then_some(Exists::Running { part, host })
     });
     let listed = [Role::Server, Role::Store, Role::Node]

@@ -32,7 +32,7 @@ use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
-use trireme_config::pki::{Holder, OF_STORES, Pki, mode_of, read_trusted};
+use trireme_config::pki::{Holder, Pki, STORE_HOLDERS, mode_of, read_trusted};
 use trireme_config::store::StoreClient;
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
@@ -303,7 +303,7 @@ impl<'a> Joining<'a> {
                         .or_hardened(self.machine.runtime.containers.hardened),
                     ..server
                 },
-                // The servers run an earlier release, so the token has the only settings.
+                // No server has stored a desired state yet, so the token has the only settings.
                 None => {
                     crate::named_files::put_back(&bundle.named, &server)?
                         .iter()
@@ -379,7 +379,7 @@ impl<'a> Joining<'a> {
                     .with_context(|| format!("{name} is missing from the shared keys"))?;
                 ownership.put_key(name, text, mode_of(name))?;
             }
-            pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
+            pki.issue(&STORE_HOLDERS, &server.names()?, Timestamp::now())?;
             anyhow::Ok(server)
         };
         let mut server = steps
@@ -460,7 +460,7 @@ impl<'a> Joining<'a> {
         }
         let is_external = match wanted {
             Some(wanted) => wanted.store == StoreKind::External,
-            // The servers run an earlier release.
+            // The servers run 0.4.0, which states no topology, or haven't stated it yet.
             None => members.iter().all(KnownMember::is_dedicated),
         };
         let elsewhere = !server.store_only && is_external;

@@ -1,9 +1,13 @@
 //! The part of `trireme apply` that upgrades all machines.
+//!
+//! It changes nothing if a binary doesn't fit its machines' architecture. If this machine can't get a binary, that is
+//! only a warning, and each machine checks again before it installs anything.
 
 use crate::access::Access;
 use crate::desired::order::{Order, UpgradeStatus};
 use crate::desired::record::Record;
 use crate::upgrade::release::digest;
+use crate::upgrade::skew::Versions;
 use crate::upgrade::{TURN_TIMEOUT, download};
 use anyhow::{Context as _, bail, ensure};
 use kuberules::status::node_readiness;
@@ -14,15 +18,24 @@ use trireme_host::architecture;
 use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
-/// Fails if a machine's architecture has no binary, or a binary is built for another one.
-/// Servers of earlier releases record no architecture.
+/// Fails if a machine runs a release that is too old, if its architecture has no binary, or if a binary is built
+/// for another one.
 pub(super) async fn check(access: &Access, record: &Record, release: &WantedRelease) -> anyhow::Result<()> {
+    // Each machine carries an order out with the binary that it runs, which may be too old to refuse it.
+    let mut versions = Versions::default();
+    versions
+        .add_cluster(&access.env, &record.store, Some(&access.client))
+        .await;
+    versions.check()?;
     let servers = crate::records::current(&record.store).await?.into_iter();
     let nodes = access.real_nodes().await?.into_iter();
     // A kubelet follows no order.
     let nodes = nodes.filter(|node| crate::desired::state::report_of(node).is_some());
-    let of_nodes = nodes.filter_map(|node| Some(node.status?.node_info?.architecture));
-    let all = servers.map(|server| server.architecture).chain(of_nodes);
+    let node_architectures = nodes.filter_map(|node| Some(node.status?.node_info?.architecture));
+    let all = servers
+        .map(|server| server.architecture)
+        .chain(node_architectures);
+    // The stored record of a machine that has long been down may name no architecture.
     let all = BTreeSet::from_iter(all.filter(|name| !name.is_empty()));
     release.check(&all)?;
     let is_ordered = Order::read(&record.store)

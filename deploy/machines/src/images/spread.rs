@@ -3,10 +3,12 @@
 //! A server asks each new or changed node which archives it has. It sends the missing ones, from
 //! its own machine or from another node, and has the outdated ones deleted. Several servers may
 //! do this at the same time.
+//!
+//! Other archives in an agent's directory `images` stay on that node, unless they are named after their own digest.
 
 use super::agent::{Agent, is_foreign, is_rejection};
 use super::catalog::Catalog;
-use super::{keep, kept, repair};
+use super::{keep, kept};
 use crate::access::Access;
 use crate::cli::LOCAL_CLUSTER;
 use anyhow::{Context as _, bail};
@@ -44,10 +46,13 @@ struct Settled {
     nodes: BTreeMap<String, Option<String>>,
 }
 
-/// Checks the nodes periodically, until dropped.
-pub async fn run(env: &Env, server: &Server) {
+/// Checks the nodes periodically, until dropped. No archive is fetched from a node until `check` has vouched
+/// for the record.
+pub async fn run<F>(env: &Env, server: &Server, check: impl Fn() -> F)
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
     let start = Instant::now();
-    let check = || async { repair::run(env, server, archives(server)?.into_keys().collect()).await };
     let mut is_checked = true;
     while let Err(error) = check().await {
         if start.elapsed() >= REPAIR_TIMEOUT {
@@ -121,7 +126,7 @@ async fn reconcile(
                 "failed to send images to this node"
             );
         }
-        // Uploads are costly, and some failures last: the agent of an earlier release can't delete an
+        // Uploads are costly, and some failures last, such as that of a runtime which rejects an
         // archive. So the next attempt waits until the Node changes, which it does every few minutes.
         if outcome.is_ok() || has_uploaded {
             settled.nodes.insert(name, node.metadata.resource_version);
@@ -130,8 +135,9 @@ async fn reconcile(
     Ok(())
 }
 
-/// Returns the record, with the archives that an earlier release has loaded on this machine. `foreign`
-/// collects the user's files that only look like one, such as those that are named after an image's ID.
+/// Returns the record, with the archives on this machine that it doesn't know. It lacks them after a restore,
+/// which takes the record back in time but not the machine's files. `foreign` collects the user's files that only
+/// look like an archive, such as those that are named after an image's ID.
 async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<Catalog> {
     // The files are listed first, so that the record has every load that has written one.
     let mut found = archives(server)?;
@@ -240,7 +246,7 @@ async fn content(
 }
 
 /// Lists the loaded archives of this server and of its node.
-fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+pub fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let mut found = archives_in(&kept(&server.data));
     let pki = &server.keys.pki;
     if config(pki, Part::Agent).exists() {

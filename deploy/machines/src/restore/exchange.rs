@@ -23,12 +23,11 @@ const STAGE: &str = ".trireme-restore";
 /// It has another name, because the keys and the store may share a directory.
 const STORE_STAGE: &str = ".trireme-restore-store";
 const REPLACED: &str = "replaced-";
-/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did
-/// `trireme backup restore` in earlier releases.
+/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it.
 const INCOMPLETE: &str = ".restoring";
-/// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
-/// `store.snapshot` behind.
-const OF_CLUSTER: [&str; 6] = [
+/// Files in the PKI directory, other than keys, that belong to the former cluster. `store.snapshot` may be left
+/// from a restore long ago.
+const CLUSTER_FILES: [&str; 6] = [
     "admin.conf",
     MEMBERS,
     "next",
@@ -191,7 +190,7 @@ impl Exchange {
     fn former_keys(&self) -> Vec<PathBuf> {
         let pki = &self.directories.pki;
         file_names()
-            .chain(OF_CLUSTER.map(str::to_owned))
+            .chain(CLUSTER_FILES.map(str::to_owned))
             .map(|name| pki.join(name))
             .chain([moving(pki)])
             .filter(|path| path.exists())

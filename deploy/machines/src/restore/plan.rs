@@ -2,6 +2,9 @@
 //!
 //! One rule holds. Objects, settings and the keys that read them go back in time. Revocations, the schedule of
 //! backups, what describes the machine, and its files stay.
+//!
+//! A restored cluster either takes the original's place, or can't reach it. So a copy gets its own CAs, and loses all
+//! that leads to the original.
 
 use super::amendment::Amendment;
 use super::decryption::Decrypted;
@@ -44,7 +47,7 @@ impl LaterState {
         former: &PreviousConfig,
     ) -> Self {
         let saved = load_record(&machine.directories.pki);
-        let of_store = async {
+        let stored_record = async {
             let server = former.server.as_ref().filter(|_| !exchange.is_repeated())?;
             let store = StoreClient::new(env, server).ok()?;
             cluster_record::fetch(&store, &server.codec(&env.random).ok()?, saved.as_ref())
@@ -52,7 +55,11 @@ impl LaterState {
                 .ok()
         };
         Self {
-            record: timeout(STORE_TIMEOUT, of_store).await.ok().flatten().or(saved),
+            record: timeout(STORE_TIMEOUT, stored_record)
+                .await
+                .ok()
+                .flatten()
+                .or(saved),
             keys: trust::read(&exchange.places_of_former_keys()),
         }
     }
@@ -151,7 +158,7 @@ impl Source {
         let address = machine.address.map_or_else(|| ip::towards(ELSEWHERE), Ok)?;
         let is_proven = match &own.record {
             Some(own) => own.identity.id == inventory.identity.id,
-            // Workers, store machines and servers of earlier releases have no record.
+            // Workers and store machines have no record, and a server may lack it.
             None => trust::overlaps(&own.keys, &contents.keys),
         };
         let is_listed = addresses.nodes.contains(&address) || addresses.servers.contains(&address);

@@ -11,7 +11,7 @@ use clap::Parser as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use trireme_backup::archive::{Contents, SCHEDULE};
-use trireme_backup::legacy::Plan;
+use trireme_backup::migrations::Plan;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
@@ -65,8 +65,8 @@ impl PreviousConfig {
             machine.directories.agent_data.clone_from(&agent.directories.data);
             machine.directories.agent_run.clone_from(&agent.directories.run);
         }
-        let of_server = self.server.as_ref().map(|server| &server.place);
-        if let Some(place) = of_server.or(self.agent.as_ref().map(|agent| &agent.place)) {
+        let server_place = self.server.as_ref().map(|server| &server.place);
+        if let Some(place) = server_place.or(self.agent.as_ref().map(|agent| &agent.place)) {
             machine.place.region = machine.place.region.or_else(|| place.region.clone());
             machine.place.zone = machine.place.zone.or_else(|| place.zone.clone());
         }

@@ -131,8 +131,7 @@ pub struct Keys {
     /// The front-proxy CA, if the cluster has one.
     /// It signs the client certificate for calls to aggregated API servers.
     pub front_proxy: Option<Pair>,
-    /// The keys that encrypt Secrets. `None` if an earlier release began the rotation, which then leaves them
-    /// unchanged.
+    /// The keys that encrypt Secrets. A stored rotation may lack them, and then leaves them unchanged.
     #[serde(default)]
     encryption: Option<Encryption>,
 }
@@ -286,7 +285,7 @@ mod tests {
     use jiff::Timestamp;
     use std::path::Path;
     use support::Random;
-    use trireme_config::pki::{Holder, Names, OF_SERVERS, Pki, is_issued_by};
+    use trireme_config::pki::{Holder, Names, Pki, SERVER_HOLDERS, is_issued_by};
 
     fn directory() -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a directory");
@@ -317,7 +316,7 @@ mod tests {
         let sealed = Sealed::new(&keys, "id", directory.path(), &random).expect("sealed");
         let issuer = |step: Step| {
             write(directory.path(), &sealed, step, false);
-            pki.issue_anew(&OF_SERVERS, &names, now).expect("issued");
+            pki.issue_anew(&SERVER_HOLDERS, &names, now).expect("issued");
             pki.identity(Holder::Admin).expect("an identity").cert_pem
         };
         assert!(is_issued_by(&issuer(Step::Trust), &before).expect("certificates"));
