@@ -1,6 +1,6 @@
-//! During an upgrade, store members of two releases work together. What the messages between them
-//! looked like in a release is recorded in `tests/releases`: the present ones may add to it, but
-//! must not change or drop anything.
+//! During an upgrade, store members of two releases work together. `tests/releases` records the messages of
+//! the release from which a rolling upgrade starts. The present ones may add to that record, but must not
+//! change or drop anything.
 
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FileDescriptorProto};
@@ -56,7 +56,7 @@ fn fields(message: &DescriptorProto) -> impl Iterator<Item = String> {
 }
 
 #[test]
-fn members_of_every_release_understand_each_other() {
+fn members_of_the_last_release_understand_the_present_messages() {
     let folder = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"));
     let files = protox::compile(["raftpb.proto"], [folder.join("../raft")]).expect("good");
     let file = files.file.iter().find(|file| file.package() == "raftpb");

@@ -7,7 +7,6 @@ mod inspection;
 mod reading;
 
 pub use cluster::{ClusterStatus, Progress};
-pub use inspection::Inspection;
 
 use crate::clocks::Clocks;
 use crate::election::{Contact, Quality, Voters};

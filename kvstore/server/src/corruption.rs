@@ -187,8 +187,6 @@ impl Checker {
                     Progress::Done | Progress::Unknown => Checkpoint::Unknown,
                 })
             }
-            // The member runs an older release without this method, so it is skipped.
-            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Some(Checkpoint::Unknown),
             _ => {
                 self.consensus.reconnect(id);
                 None

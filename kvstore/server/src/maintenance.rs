@@ -56,7 +56,7 @@ impl MaintenanceState {
     fn load(&self, view: &dyn Read, engine: &dyn Engine) -> Result<(), StorageError> {
         let stored = match StoredBytes::read(view)? {
             Some(stored) => stored,
-            // Stores of older releases have no size counters, so use the size of the files as an estimate.
+            // A store may have data but no size counters. The size of its files is then the estimate.
             None if Meta::read(view)?.revision > Revision::FIRST => StoredBytes {
                 added: engine.size(),
                 removed: 0,

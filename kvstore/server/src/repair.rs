@@ -12,7 +12,7 @@ mod restart;
 pub use restart::give_up_data;
 
 use crate::config::{DataDir, MemberConfig};
-use crate::consensus::{Consensus, Inspection};
+use crate::consensus::Consensus;
 use crate::election::Voters;
 use crate::member_error::MemberError;
 use crate::raft::membership_in;
@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-/// A refusal takes this long, because a leader of an earlier release would offer its next snapshot at once.
+/// A refusal takes this long, because a leader of 0.4.0 would offer its next snapshot at once.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Decides whether a member takes a snapshot, and what it gives up for it.
@@ -117,7 +117,7 @@ impl Repair {
         let asked = others.map(|(id, node)| async move {
             self.consensus.peers().learn(*id, &node.peer_urls);
             match self.consensus.inspect(*id, None).await {
-                Inspection::Report(report) if report.applied >= wanted && !report.unfit => Some(*id),
+                Some(report) if report.applied >= wanted && !report.unfit => Some(*id),
                 _ => None,
             }
         });

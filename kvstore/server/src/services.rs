@@ -38,7 +38,7 @@ pub use leader::LeaderService;
 pub use learner_guard::LearnerGuard;
 pub use lease::LeaseService;
 pub use lock::LockService;
-pub use maintenance::{MaintenanceService, parse_timeout};
+pub use maintenance::MaintenanceService;
 pub use watch::{PATH as WATCH_PATH, watch_method};
 
 use crate::access::{Access, Settings};

@@ -32,7 +32,7 @@ pub struct Admission(pub Option<Attempt>);
 /// A snapshot, and the disk before any of it is staged.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt {
-    /// The size that the sender has stated. An earlier release states none.
+    /// The size that the sender has stated. A leader of 0.4.0 states none.
     size: Option<u64>,
     disk: DiskSpace,
     at: Instant,

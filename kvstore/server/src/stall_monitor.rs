@@ -5,7 +5,7 @@
 //! A member that works sends no messages for this.
 
 use crate::config::{DataDir, MemberConfig};
-use crate::consensus::{Consensus, Inspection};
+use crate::consensus::Consensus;
 use crate::election::{Peak, Voters};
 use crate::stall::{Cause, Stall, Work};
 use futures::future::join_all;
@@ -237,11 +237,11 @@ impl StallMonitor {
         let applied = consensus.store().applied.get();
         let is_behind = inspections
             .iter()
-            .any(|inspection| matches!(inspection, Inspection::Report(report) if report.applied > applied));
+            .flatten()
+            .any(|report| report.applied > applied);
         let fitness = inspections.iter().map(|inspection| match inspection {
-            Inspection::Report(report) => stall.fitness_of(report),
-            Inspection::EarlierRelease => Fitness::Untried,
-            Inspection::Failed => Fitness::Stalled,
+            Some(report) => stall.fitness_of(report),
+            None => Fitness::Stalled,
         });
         let others: BTreeMap<_, _> = others.into_iter().zip(fitness).collect();
         let leaves_quorum = stall.leaves_quorum(consensus.id, Voters(&consensus.voter_sets()), &others);

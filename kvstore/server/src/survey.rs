@@ -122,7 +122,7 @@ async fn ask(peers: &Peers, urls: &[String]) -> Answer {
         if is_unattached(description.standing()) {
             return Answer::Empty;
         }
-        // Members of every release refuse a pre-vote for an empty log, and then name the end of their own.
+        // Members refuse a pre-vote for an empty log, and then name the end of their own.
         let vote = timeout(TIMEOUT, peers.raft_at(url).pre_vote(VoteRequest::default())).await;
         let log_end = match vote {
             Ok(Ok(vote)) => Some(vote.into_inner().last_log.unwrap_or_default().into()),

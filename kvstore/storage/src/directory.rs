@@ -26,7 +26,8 @@ pub fn store_directory(path: &Path) -> io::Result<()> {
 pub struct DirectoryLock(File);
 
 impl DirectoryLock {
-    /// Locks `path`. Earlier releases lock only the file `lock_file` in it, which is checked too.
+    /// Locks `path`. RocksDB's own `lock_file` in it is checked too, because some file systems can't lock a
+    /// directory, and not every caller opens the database.
     pub fn take(path: &Path, lock_file: &str) -> Result<Self, StorageError> {
         // A file system without such locks gives another error, and leaves the matter to RocksDB.
         let check = |outcome| match outcome {

@@ -73,7 +73,7 @@ pub fn is_store_entry(name: &OsStr) -> bool {
 }
 
 /// Whether `dir` has any file of a store, which may be damaged. A directory that can't be read may have one.
-/// An interrupted creation doesn't count. Nor does [`FAILED`], which stays when an earlier release removes a store.
+/// An interrupted creation doesn't count. Nor does [`FAILED`], which can outlive the store that it marks.
 pub fn holds_store(dir: &Path) -> bool {
     let Ok(files) = store_files(dir) else {
         return true;

@@ -21,15 +21,15 @@ const MAX_UNPACKED: usize = 256 << 20;
 /// The form of a stream's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
-    /// All records as they are stored. Every release reads this form.
+    /// All records as they are stored.
     Plain,
     /// Compressed, and without the records of `Live`, which the receiver derives from the history.
     /// The digest covers the sender's own, so it proves that the derived ones are equal.
     Packed,
 }
 
-/// Rejects the state of a newer release. `format` is the sender's version; 0 if the sender's
-/// release doesn't report one.
+/// Rejects the state of a newer release. `format` is the sender's version; 0 stands for
+/// the first one.
 ///
 /// # Errors
 /// When this release doesn't know the layout of the records.

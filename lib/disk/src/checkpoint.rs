@@ -1,8 +1,8 @@
 //! State files.
 //!
 //! A checkpoint is JSON, followed by one line with its CRC-32C. That line has a space for each 0 bit and a
-//! tab for each 1 bit. So every JSON reader skips it, also an earlier release after a rollback. A file
-//! without the line is read unchecked, because earlier releases wrote none.
+//! tab for each 1 bit. So every JSON reader skips it. Stored files may lack the line, and are then
+//! read unchecked.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

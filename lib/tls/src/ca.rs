@@ -256,7 +256,7 @@ pub fn self_signed(request: &CertificateRequest, now: Timestamp) -> Result<Ident
 }
 
 /// Whether the first certificate in `cert_pem` should be reissued because strict verifiers refuse it: a CA
-/// has issued it without an authority key identifier, as earlier releases did.
+/// has issued it without an authority key identifier, which stored certificates may lack.
 pub fn is_outdated(cert_pem: &str) -> bool {
     let chain = certificates(cert_pem).unwrap_or_default();
     let Some(Ok((_, certificate))) = chain.first().map(|der| X509Certificate::from_der(der)) else {

@@ -2,26 +2,18 @@
 
 use super::{Consensus, voters_of};
 use crate::election::Voters;
-use crate::peers::{CallError, Lane};
+use crate::peers::Lane;
 use futures::future::join_all;
 use kvstore_core::MemberId;
 use proto::raftpb::{InspectRequest, InspectResponse, Receiver, Vote};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 
 /// The size of the message that tests a link. It fills a packet even with jumbo frames.
 const PADDING: usize = 10_000;
 /// The time for that message, in addition to its round trips.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub enum Inspection {
-    Report(InspectResponse),
-    /// The member responds, but doesn't know the call.
-    EarlierRelease,
-    Failed,
-}
 
 impl Consensus {
     /// The voters: one set, or two during a change.
@@ -39,31 +31,26 @@ impl Consensus {
         })
     }
 
-    /// Asks `member` for its report. A leader that confirms reads passes its `vote`.
-    pub async fn inspect(&self, member: MemberId, vote: Option<Vote>) -> Inspection {
+    /// Asks `member` for its report, which is `None` if the call fails. A leader that confirms reads passes its `vote`.
+    pub async fn inspect(&self, member: MemberId, vote: Option<Vote>) -> Option<InspectResponse> {
         let request = InspectRequest {
             vote,
             ..self.inspection_of(member)
         };
         let link = self.peers.link(member, Lane::Control);
-        match link
-            .call(self.contact.rpc_timeout(), link.raft().inspect(request))
-            .await
-        {
-            Ok(report) => Inspection::Report(report),
-            Err(CallError::Failed(status)) if status.code() == Code::Unimplemented => {
-                Inspection::EarlierRelease
-            }
-            Err(_) => Inspection::Failed,
-        }
+        let response = link.call(self.contact.rpc_timeout(), link.raft().inspect(request));
+        response.await.ok()
     }
 
     /// The best successor of this leader that doesn't call itself unfit.
     pub async fn fit_successor(&self) -> Option<MemberId> {
         for member in self.successors() {
-            match self.inspect(member, None).await {
-                Inspection::Report(InspectResponse { unfit: true, .. }) | Inspection::Failed => {}
-                Inspection::Report(_) | Inspection::EarlierRelease => return Some(member),
+            if self
+                .inspect(member, None)
+                .await
+                .is_some_and(|report| !report.unfit)
+            {
+                return Some(member);
             }
         }
         None
@@ -83,7 +70,7 @@ impl Consensus {
 
     /// Sends a large message to `member` and back. Returns `None` if small ones fail too, before or after it.
     async fn passes_large_packets(&self, member: MemberId) -> Option<bool> {
-        let responds = || async { !matches!(self.inspect(member, None).await, Inspection::Failed) };
+        let responds = || async { self.inspect(member, None).await.is_some() };
         // The first message may have to open a connection, so only the second one is timed.
         responds().await.then_some(())?;
         let begun = Instant::now();
@@ -109,11 +96,7 @@ impl Consensus {
             ..self.inspection_of(member)
         };
         let response = timeout(allowed, self.peers.unshared(member).inspect(request)).await;
-        response.is_ok_and(|response| {
-            response
-                .err()
-                .is_none_or(|status| status.code() == Code::Unimplemented)
-        })
+        response.is_ok_and(|response| response.is_ok())
     }
 
     fn inspection_of(&self, member: MemberId) -> InspectRequest {

@@ -4,7 +4,7 @@
 //! A later leader needs the votes of a quorum. So there was none when a read began if a quorum's stored votes
 //! still named this leader afterwards. No clock takes part in that, and no disk is waited for.
 
-use super::{Consensus, Inspection, LEADER_POLL_INTERVAL, voters_of};
+use super::{Consensus, LEADER_POLL_INTERVAL, voters_of};
 use crate::election::{Read, Round};
 use crate::local_proposals::{LocalError, leader_of};
 use crate::status;
@@ -154,11 +154,9 @@ impl Consensus {
         let mut next = Some(first);
         while let Some(round) = next {
             match self.inspect(member, Some(vote)).await {
-                Inspection::Report(report) if report.follows == Some(leader) => {
+                Some(report) if report.follows == Some(leader) => {
                     self.contact.confirmed(leader.term, member, round);
                 }
-                // This only fails if Raft has stopped.
-                Inspection::EarlierRelease => drop(self.raft.trigger().heartbeat().await),
                 // Don't connect to a dead member for every read.
                 _ => tokio::time::sleep(self.contact.heartbeat).await,
             }

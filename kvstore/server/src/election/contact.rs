@@ -80,11 +80,8 @@ impl Contact {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !injected_bug.is(Bug::VoteRightAfterAStart));
         // Before a restart, this member may have promised a leader not to vote, so it abstains until that
-        // promise must have ended. A leader of an earlier release assumes that the promise lasts a whole
-        // election timeout.
-        let abstention = vote.map_or(Duration::ZERO, |_| {
-            MAX_PROMISE_DURATION.max(config.election_timeout)
-        });
+        // promise must have ended.
+        let abstention = vote.map_or(Duration::ZERO, |_| MAX_PROMISE_DURATION);
         let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
         let mut voter = Voter::new(term, abstention, now);
         voter.learn_committed(log.awaited().map(Into::into));

@@ -127,7 +127,7 @@ mod tests {
         let holds =
             |followers: &Followers, at| followers.holds_lease(MemberId(1), Voters(&sets), start + ms(at));
         followers.record(MemberId(2), start, ms(720), start + ms(100));
-        // A follower of an earlier release states no promise.
+        // This follower responds, but promises nothing.
         followers.record(MemberId(3), start, ms(0), start + ms(100));
         assert!(!holds(&followers, 100));
         followers.record(MemberId(4), start, ms(400), start + ms(200));

@@ -46,12 +46,11 @@ impl Campaign<'_> {
     /// because `member` promised the last leader not to vote, and that promise may end a little later than
     /// this member's own.
     async fn persuade(&self, member: MemberId) -> MemberId {
-        let mut term = self.term;
         loop {
             let request = VoteRequest {
                 vote: Some(Vote {
                     leader: Some(LeaderId {
-                        term: term.saturating_add(1),
+                        term: self.term.saturating_add(1),
                         node: self.id.0,
                     }),
                     committed: false,
@@ -67,17 +66,9 @@ impl Campaign<'_> {
             if let Ok(response) = link
                 .call(self.contact.rpc_timeout(), link.raft().pre_vote(request))
                 .await
+                && response.granted
             {
-                if response.granted {
-                    return member;
-                }
-                // Members of earlier releases reject a term that is behind theirs.
-                term = term.max(
-                    response
-                        .vote
-                        .and_then(|vote| vote.leader)
-                        .map_or(0, |leader| leader.term),
-                );
+                return member;
             }
             tokio::time::sleep(self.contact.heartbeat).await;
         }

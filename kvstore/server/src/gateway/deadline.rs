@@ -1,7 +1,7 @@
 //! The header `Grpc-Timeout`, which limits a whole call, as in grpc-gateway's `runtime/context.go`.
 
-use crate::services::parse_timeout;
 use http::HeaderMap;
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -40,4 +40,19 @@ impl Deadline {
         }
         timeout_at(end, step).await.map_err(|_| exceeded())?
     }
+}
+
+/// Reads gRPC's form of a duration, such as `4999870u`.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_hours(1),
+        "M" => Duration::from_mins(1),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
 }

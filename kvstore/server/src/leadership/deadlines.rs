@@ -55,12 +55,13 @@ async fn ask_all(consensus: &Consensus) -> bool {
         .iter()
         .map(|(id, node)| ask(consensus, *id, &node.peer_urls));
     let results = join_all(asked).await;
-    let is_earlier_release = |result: &Result<(), Status>| {
+    // Members of 0.4.0 keep no deadlines.
+    let lacks_the_call = |result: &Result<(), Status>| {
         result
             .as_ref()
             .is_err_and(|status| status.code() == Code::Unimplemented)
     };
-    results.iter().any(Result::is_ok) || results.iter().all(is_earlier_release)
+    results.iter().any(Result::is_ok) || results.iter().all(lacks_the_call)
 }
 
 async fn ask(consensus: &Consensus, member: MemberId, peer_urls: &[String]) -> Result<(), Status> {

@@ -232,7 +232,7 @@ async fn a_renewal_does_not_save_a_lease_that_is_being_revoked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_of_an_earlier_release_may_have_renewed_every_lease() {
+async fn a_leader_of_0_4_0_may_have_renewed_every_lease() {
     let mut pair = Pair::new();
     pair.grant(1, 60);
     pair.work(50).await;

@@ -30,7 +30,7 @@ pub fn choose(candidate: &BootstrapCandidate, own: Epoch, ready: &[DescribeRespo
     if let Some(founder) = ready.iter().find(has_founded) {
         return Choice::Chosen(epoch_of(founder));
     }
-    // A member of an earlier release founds the cluster without waiting for pledges.
+    // A member of 0.4.0 founds the cluster without waiting for pledges.
     if ready.iter().any(|response| response.epoch.is_none()) {
         return Choice::Chosen(Epoch::NONE);
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_with_an_earlier_release_has_no_epoch() {
+    fn a_founding_with_a_member_of_0_4_0_has_no_epoch() {
         let earlier = DescribeResponse {
             epoch: None,
             ..ready(2, 0, &[])

@@ -7,7 +7,7 @@
 //! Members probe each other once a second. A link is lossy if 4 of the last 20 responses were late, with
 //! quick ones between them. Delays don't count while the member lacks CPU time or sends much data.
 
-use crate::consensus::{Consensus, Inspection};
+use crate::consensus::Consensus;
 use crate::election::{PROBE_INTERVAL, Quality, Voters};
 use futures::future::join_all;
 use kvstore_core::MemberId;
@@ -80,7 +80,7 @@ async fn better_connected(consensus: &Consensus) -> Vec<MemberId> {
     lossy.retain(|id| sets.iter().all(|voters| voters.contains(id)));
     let inspections = join_all(lossy.iter().map(|id| consensus.inspect(*id, None))).await;
     let better = lossy.into_iter().zip(inspections).filter(|(member, inspection)| {
-        let Inspection::Report(report) = inspection else {
+        let Some(report) = inspection else {
             return false;
         };
         let is_steady = |id: MemberId| id != consensus.id && report.steady_peers.contains(&id.0);

@@ -4,7 +4,7 @@
 //! firewall or a wrong peer URL, although no follower can forward a request. It notices this when their
 //! probes stay away.
 
-use crate::consensus::{Consensus, Inspection};
+use crate::consensus::Consensus;
 use crate::election::{PROBE_INTERVAL, Voters};
 use kvstore_core::MemberId;
 use parking_lot::Mutex;
@@ -70,8 +70,11 @@ async fn successor(consensus: &Consensus, missed: &MissedProbes) -> Option<Membe
     responding.retain(|member| leads && contact.reaches(*member));
     let mut fit = Vec::new();
     for member in missed.count(responding, PROBE_GRACE_PERIOD + contact.rpc_timeout() * 2) {
-        // A member of an earlier release sends no report, and may not probe at all.
-        if matches!(consensus.inspect(member, None).await, Inspection::Report(report) if !report.unfit) {
+        if consensus
+            .inspect(member, None)
+            .await
+            .is_some_and(|report| !report.unfit)
+        {
             fit.push(member);
         }
     }

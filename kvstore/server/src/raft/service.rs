@@ -358,7 +358,7 @@ impl raft_server::Raft for RaftService {
             },
             snapshot: SnapshotData::Received(state),
         };
-        // Record the contact, because a leader of an earlier release renews its lease with this response.
+        // Like entries, a snapshot must not reach Raft while this member votes in a later term.
         contact.hear(term_of(vote), None).map_err(fatal)?;
         let install = raft.install_full_snapshot(vote_in(vote), snapshot);
         let response = self.seeded(install).await.map_err(fatal)?;

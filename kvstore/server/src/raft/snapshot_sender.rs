@@ -39,7 +39,7 @@ pub async fn send_snapshot(
 ) -> Result<SnapshotResponse, CallError> {
     if accepts_packed(link, timeouts).await? {
         match transfer(link, timeouts, Arc::clone(&store), first.clone(), Packing::Packed).await {
-            // The live keys don't follow from the history, or an earlier release has replaced the receiver.
+            // The live keys don't follow from the history, so the receiver must get both.
             Err(CallError::Failed(status)) if status.code() == Code::DataLoss => {
                 tracing::warn!(%status, "failed to send a packed snapshot; sending a plain one");
             }
@@ -52,16 +52,8 @@ pub async fn send_snapshot(
 /// Asks the receiver. This also saves reading the state for a member that is down.
 async fn accepts_packed(link: &Link, timeouts: &TransferTimeout) -> Result<bool, CallError> {
     let mut client = link.raft();
-    match link
-        .call(
-            timeouts.for_request(),
-            client.snapshot_offer(SnapshotOfferRequest {}),
-        )
-        .await
-    {
-        Err(CallError::Failed(status)) if status.code() == Code::Unimplemented => Ok(false),
-        response => Ok(response?.packed),
-    }
+    let offer = client.snapshot_offer(SnapshotOfferRequest {});
+    Ok(link.call(timeouts.for_request(), offer).await?.packed)
 }
 
 async fn transfer(

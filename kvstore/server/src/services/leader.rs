@@ -54,7 +54,7 @@ impl leader_server::Leader for LeaderService {
         if self.shared.is_stopped() && !commands.iter().any(is_alarm) {
             return Err(status::not_leader());
         }
-        // The sender may be of a release that doesn't check its commands. An empty command changes nothing,
+        // A follower of 0.4.0 doesn't check its commands. An empty command changes nothing,
         // and keeps the others in their places.
         let checked =
             commands

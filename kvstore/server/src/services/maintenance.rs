@@ -14,8 +14,7 @@ use proto::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse, maintenance_server,
 };
-use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -29,21 +28,6 @@ impl MaintenanceService {
     pub fn new(shared: Shared) -> Self {
         Self { shared }
     }
-}
-
-/// Reads gRPC's form of a duration, such as `4999870u`.
-pub fn parse_timeout(text: &str) -> Option<Duration> {
-    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let unit = match unit {
-        "H" => Duration::from_hours(1),
-        "M" => Duration::from_mins(1),
-        "S" => Duration::from_secs(1),
-        "m" => Duration::from_millis(1),
-        "u" => Duration::from_micros(1),
-        "n" => Duration::from_nanos(1),
-        _ => return None,
-    };
-    unit.checked_mul(count.parse().ok()?)
 }
 
 #[tonic::async_trait]
@@ -128,9 +112,6 @@ impl maintenance_server::Maintenance for MaintenanceService {
     }
 
     /// Returns when the space of all compacted versions is free. Reads and writes continue meanwhile.
-    ///
-    /// After half of the client's timeout, the call succeeds and the work goes on.
-    /// Earlier releases returned at once, so their users' scripts have short timeouts.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
@@ -144,15 +125,8 @@ impl maintenance_server::Maintenance for MaintenanceService {
             let is_compacted = compacted.wait_for(|done| *done >= wanted).await.is_ok();
             is_compacted && self.shared.reclaimer.run().await
         };
-        let header = request.metadata().get("grpc-timeout");
-        let limit = header.and_then(|value| parse_timeout(value.to_str().ok()?));
-        let time_limit = limit.map_or(Duration::MAX, |limit| limit / 2);
-        match timeout(time_limit, self.shared.cancel.run_until_cancelled(work)).await {
-            Ok(Some(true)) => {}
-            Ok(_) => return Err(status::stopped()),
-            Err(_) => {
-                self.shared.reclaimer.start();
-            }
+        if self.shared.cancel.run_until_cancelled(work).await != Some(true) {
+            return Err(status::stopped());
         }
         store.maintenance.forget_file_bytes();
         let took = begun.elapsed().as_secs_f64();

@@ -75,7 +75,7 @@ fn a_live_key_that_contradicts_the_history_needs_a_plain_snapshot() {
 }
 
 #[test]
-fn a_plain_snapshot_has_the_digest_that_earlier_releases_expect() {
+fn a_plain_snapshot_has_the_digest_that_0_4_0_expects() {
     let source = empty();
     overwrite_live(&source);
     let lengths = [3_u64, 3, 5].map(u64::to_le_bytes);

@@ -286,8 +286,6 @@ fn a_flush_that_finds_no_space_at_all_waits_for_it() {
         .spawn()
         .expect("etcdctl");
     assert!(wait(|| member.says("the store waits for space")));
-    // A client with less time doesn't fail.
-    seat.ctl(&["defrag", "--command-timeout=8s"]);
     assert_eq!(
         defrag.try_wait().expect("a state"),
         None,
