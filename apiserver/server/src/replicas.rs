@@ -6,10 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 pub(crate) const PREFIX: &str = "/registry/masterleases/";
-/// The record of earlier releases, which keep the front proxy's CA in a Secret.
-const EARLIER_VALUE: &[u8] = b"{}";
 
-/// The version of a [`Record`]. Replicas with an earlier one ignore erasures of the history.
+/// The version of a [`Record`]. Replicas of 0.4.0 write 2, and ignore erasures of the history.
 pub(crate) const VERSION: u32 = 3;
 
 /// The value of the store key that marks a replica as live.
@@ -19,16 +17,6 @@ pub(crate) struct Record {
     /// The replica's memory budget in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory: Option<u64>,
-}
-
-/// Whether another live replica keeps the front proxy's CA in a Secret.
-pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
-    let end = crate::store::layout::prefix_end(PREFIX);
-    let replicas = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?.items;
-    let own = own_key(state).unwrap_or_default();
-    Ok(replicas
-        .iter()
-        .any(|replica| replica.key != own && replica.value == EARLIER_VALUE))
 }
 
 /// Whether all live replicas erase their history on request.

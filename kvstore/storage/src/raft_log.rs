@@ -15,15 +15,15 @@
 //! - What a start can read is written again before it counts as durable.
 
 mod compression;
-mod format_v1;
 mod frame;
 mod giving_up;
 mod index;
 mod inspection;
+mod migrations;
 mod recovery;
 
-pub use format_v1::{FORMAT, FORMAT_KEY, decode_entry, encode_entry};
 pub use inspection::{Inspected, inspect};
+pub use migrations::{FORMAT, FORMAT_KEY, decode_entry, encode_entry};
 
 use crate::applied;
 use crate::engine::Engine;
@@ -101,7 +101,7 @@ impl RaftLog {
     /// The same as for [`RaftLog::open`].
     pub fn open_with(engine: &Arc<dyn Engine>, bug: LogBug) -> Result<Self, StorageError> {
         let files = engine.log_files();
-        let is_v1 = format_v1::is_v1(&**engine)?;
+        let is_v1 = migrations::is_v1(&**engine)?;
         if is_v1 {
             // Remove any files that an interrupted conversion from storage format 1 has left.
             for (number, _) in files.list().map_err(failed("list the Raft log files"))? {
@@ -117,7 +117,7 @@ impl RaftLog {
         recovery::prepare(&*files, &mut index, empty)?;
         let log = Self::new(engine, index, recorded, bug);
         if is_v1 {
-            format_v1::convert(&**engine, &log)?;
+            migrations::convert(&**engine, &log)?;
         }
         log.align_with_state()?;
         Ok(log)

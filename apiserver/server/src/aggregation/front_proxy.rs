@@ -2,35 +2,28 @@
 //!
 //! The CA certificate and the header names are published in the ConfigMap
 //! `extension-apiserver-authentication`, which aggregated servers watch.
-//!
-//! API servers of earlier releases keep another CA in a Secret, where many users can read its key. That CA is
-//! trusted only while such a server runs. The Secret is deleted once the last of these servers has stopped.
 
 use super::FrontProxyCa;
+use crate::migrations::delete_front_proxy_secret;
 use crate::objects::fetch;
-use crate::replicas::earlier_release_runs;
 use crate::state::State;
-use crate::verbs::{change_existing, delete_object};
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
-use apiserver_core::options::DeleteOptions;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use jsontree::{Value, json};
 use kubeview::View;
-use kubeview::core_v1::{ConfigMap, Secret};
+use kubeview::core_v1::ConfigMap;
 use std::sync::Arc;
 use std::time::Duration;
 use trireme_tls::{CertificateAuthority, CertificateRequest, Issuance, PeerIdentity, Start, Usage};
 
 const NAMESPACE: &str = "kube-system";
-const SECRET: &str = "front-proxy-ca";
 const CONFIG: &str = "extension-apiserver-authentication";
 const TRUSTED: &str = "requestheader-client-ca-file";
 /// The only common name that aggregated servers accept from a front proxy.
 const CLIENT: &str = "front-proxy-client";
 /// The lifetime of the client certificate. Each start issues a new one.
-const VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
+const VALIDITY: Duration = Duration::from_hours(5 * 365 * 24);
 
 /// Publishes the front proxy's CA, and issues this server's client certificate if the CA differs
 /// from `in_use`, or a wrong clock has left one that isn't valid.
@@ -42,26 +35,8 @@ pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) ->
         issue(state, &ca)?;
         *in_use = Some(ca.clone());
     }
-    let secrets = state.built_in("", "secrets")?;
-    let secret = match fetch(state, &secrets, NAMESPACE, SECRET).await {
-        Err(error) if error.code == 404 => return publish(state, &ca.cert_pem).await,
-        found => found?,
-    };
-    if earlier_release_runs(state).await? {
-        let earlier = STANDARD
-            .decode(Secret::new(&secret).data().get("tls.crt").unwrap_or(""))
-            .map_err(ApiError::internal)?;
-        return publish(
-            state,
-            &format!("{}{}", ca.cert_pem, String::from_utf8_lossy(&earlier)),
-        )
-        .await;
-    }
     publish(state, &ca.cert_pem).await?;
-    let mut writer = Writer::loopback(state.now());
-    let options = DeleteOptions::default();
-    delete_object(state, &secrets, &mut writer, NAMESPACE, SECRET, &options).await?;
-    Ok(())
+    delete_front_proxy_secret(state).await
 }
 
 fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {

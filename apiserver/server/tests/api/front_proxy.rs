@@ -45,35 +45,22 @@ async fn the_key_is_encrypted_in_the_store_and_is_in_no_secret() {
 }
 
 #[tokio::test]
-async fn the_ca_of_an_earlier_release_is_trusted_until_its_last_server_is_gone() {
+async fn a_ca_that_is_stored_in_a_secret_is_deleted_and_not_trusted() {
     let mut cluster = Cluster::only_etcd().await;
     let earlier = FrontProxyCa::generate(jiff::Timestamp::now()).expect("a CA");
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
         "metadata": {"name": "front-proxy-ca", "namespace": "kube-system", "uid": "1"},
         "data": {"tls.crt": STANDARD.encode(&earlier.cert_pem), "tls.key": STANDARD.encode(&earlier.key_pem)}});
-    let replica = "/registry/masterleases/192.0.2.7|6443";
     cluster.etcd().etcdctl(&[
         "put",
         "/registry/secrets/kube-system/front-proxy-ca",
         &secret.to_string(),
     ]);
-    cluster.etcd().etcdctl(&["put", replica, "{}"]);
     cluster.add_server().await;
     let client = cluster.client();
-    until("the CAs are published", async || {
-        !trusted(&client).await.is_empty()
-    })
-    .await;
-    let both = trusted(&client).await;
-    let own = both.strip_suffix(&earlier.cert_pem).expect("the earlier CA");
-    assert!(own.contains("BEGIN CERTIFICATE"));
-
-    cluster.etcd().etcdctl(&["del", replica]);
-    cluster.add_server().await;
     let path = "/api/v1/namespaces/kube-system/secrets/front-proxy-ca";
     until("the Secret is deleted", async || client.get(path).await.0 == 404).await;
-    until("only the new CA is trusted", async || {
-        trusted(&client).await == own
-    })
-    .await;
+    let published = trusted(&client).await;
+    assert!(published.contains("BEGIN CERTIFICATE"));
+    assert!(!published.contains(&earlier.cert_pem));
 }

@@ -8,6 +8,7 @@
 //! writes. Databases of format 1 have a write-ahead log, which is read once.
 
 mod log_location;
+mod migrations;
 mod opening;
 mod options;
 mod reclaim;
@@ -16,7 +17,6 @@ mod scrub;
 mod side;
 #[cfg(test)]
 mod stall_tests;
-mod wal;
 
 pub use opening::verify_store;
 pub use options::RocksOptions;
@@ -74,7 +74,10 @@ impl Drop for RocksEngine {
     /// The next start names them instead.
     fn drop(&mut self) {
         let dir = self.db.path();
-        if !matches!((endangered_file(dir), wal::damage(dir)), (Ok(None), Ok(None))) {
+        if !matches!(
+            (endangered_file(dir), migrations::wal_damage(dir)),
+            (Ok(None), Ok(None))
+        ) {
             // This fails only for a database that is open for reading, which deletes nothing.
             let _read_only = self.db.disable_file_deletions();
         }

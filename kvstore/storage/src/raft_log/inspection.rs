@@ -2,7 +2,7 @@
 
 use super::index::{FileOffset, Index};
 use super::recovery::{lost, prepare, scan};
-use super::{LogBug, RaftLog, failed, format_v1};
+use super::{LogBug, RaftLog, failed, migrations};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::log_files::LogFiles;
@@ -47,9 +47,9 @@ impl Inspected {
 /// [`StorageError::Gap`] if the state is too old for the log; other errors if the log is at fault.
 pub fn inspect(engine: &Arc<dyn Engine>) -> Result<Option<RaftLog>, StorageError> {
     let files = engine.log_files();
-    if format_v1::is_v1(&**engine)? {
+    if migrations::is_v1(&**engine)? {
         // The conversion removes existing files, so they must hold nothing but an earlier attempt at it.
-        let state = format_v1::verify(&*engine.view())?;
+        let state = migrations::verify(&*engine.view())?;
         let log = scan(&*files, None)?.0.tail();
         return if log > state {
             Err(StorageError::Gap { state, log })

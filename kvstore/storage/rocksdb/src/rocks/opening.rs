@@ -5,9 +5,10 @@
 //! Only the blocks of a large store are [verified later](Depth::Bounded).
 
 use super::log_location::LogLocation;
+use super::migrations::{has_torn_end, wal_damage};
 use super::options::{REWRITE_DELAY, RocksOptions, Sizes, database_options, families};
 use super::scrub::scrub;
-use super::{RocksEngine, TABLE_BYTES, is_disk_full, side, total, wal};
+use super::{RocksEngine, TABLE_BYTES, is_disk_full, side, total};
 use kvstore_core::{Batch, Space};
 use kvstore_storage::layout::{
     self, CREATION_MARK, CURRENT, DirectoryLock, FAILED, FORMAT, FORMAT_KEY, LOCK, LOG_DIR, LogDir, Room,
@@ -212,7 +213,7 @@ impl LockedStore {
             Some([1]) => {}
             // Later formats write no write-ahead log, so none of theirs can be torn.
             Some([2..=FORMAT]) => {
-                if let Some(damage) = wal::damage(&self.path).map_err(failed_to_open(&self.path))? {
+                if let Some(damage) = wal_damage(&self.path).map_err(failed_to_open(&self.path))? {
                     return Err(endangered(&self.path, &damage.file));
                 }
             }
@@ -334,21 +335,4 @@ fn endangered(dir: &Path, file: &Path) -> StorageError {
         "RocksDB would delete {}, which isn't the store's: move it elsewhere",
         file.display()
     ))
-}
-
-/// Whether a write-ahead log of format 1 ends with a torn write. Such a write was in progress during a power
-/// failure and was never acknowledged. Fails if the damage is elsewhere in that log.
-fn has_torn_end(path: &Path) -> Result<bool, StorageError> {
-    let Some(damage) = wal::damage(path).map_err(failed_to_open(path))? else {
-        return Ok(false);
-    };
-    let file = damage.file.display();
-    let offset = damage.offset;
-    if damage.followed {
-        return Err(StorageError::Damaged(format!(
-            "{file} is damaged at byte {offset}, before records that were written later"
-        )));
-    }
-    tracing::warn!(%file, offset, "skipping the torn end of the write-ahead log");
-    Ok(true)
 }

@@ -1,4 +1,7 @@
-//! The Raft log of storage format 1, which kept each entry as a record in the engine.
+//! Converts stored data to the present format. [`FORMAT`] records how far a store has come. Only
+//! [`RaftLog::open`] converts, and restores open their stores through it too.
+//!
+//! There is one conversion: the Raft log of storage format 1, which kept each entry as a record in the engine.
 //!
 //! A record consists of a version byte, the CRC-32C (four bytes, little endian) of the rest, and a
 //! `raftpb.Entry`. Keys are indexes, big endian. [`convert`] moves such a log into files. Until the

@@ -1,5 +1,8 @@
-//! Finds damage in RocksDB's write-ahead log. It distinguishes a torn end, which a power failure leaves, from
-//! damage before later records, which only a failing disk causes.
+//! Reads what only databases of storage format 1 have: RocksDB's write-ahead log. RocksDB replays it at the
+//! first start, and `kvstore-storage` then converts the Raft log and records the new format.
+//!
+//! This module distinguishes a torn end, which a power failure leaves, from damage before later records,
+//! which only a failing disk causes. Later formats write no such log, so there a damaged one is a foreign file.
 //!
 //! RocksDB opens a log whose last record is cut short. If the last record is garbled, RocksDB reports
 //! corruption, or, in a more lenient mode, treats it as the end of the log, whatever follows. This module
@@ -7,6 +10,8 @@
 //! KiB with records that consist of a masked CRC-32C, a length (both little endian), a type and the data. No
 //! record crosses the end of a block.
 
+use kvstore_storage::StorageError;
+use kvstore_storage::layout::failed_to_open;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -26,8 +31,25 @@ pub struct Damage {
     pub followed: bool,
 }
 
+/// Whether a write-ahead log of format 1 ends with a torn write. Such a write was in progress during a power
+/// failure and was never acknowledged. Fails if the damage is elsewhere in that log.
+pub fn has_torn_end(path: &Path) -> Result<bool, StorageError> {
+    let Some(damage) = wal_damage(path).map_err(failed_to_open(path))? else {
+        return Ok(false);
+    };
+    let file = damage.file.display();
+    let offset = damage.offset;
+    if damage.followed {
+        return Err(StorageError::Damaged(format!(
+            "{file} is damaged at byte {offset}, before records that were written later"
+        )));
+    }
+    tracing::warn!(%file, offset, "skipping the torn end of the write-ahead log");
+    Ok(true)
+}
+
 /// Checks all write-ahead logs in `dir`, oldest first.
-pub fn damage(dir: &Path) -> io::Result<Option<Damage>> {
+pub fn wal_damage(dir: &Path) -> io::Result<Option<Damage>> {
     let mut logs = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
