@@ -38,9 +38,7 @@ export interface Changes {
 export async function recordedMoments(time: number): Promise<{ oldest: Moment; moment: Moment } | null> {
   try {
     const response = await request(withQuery(LEASES, { history: "moment", time: Math.floor(time) }));
-    const { oldest, moment } = (await response.json()) as { oldest?: Moment; moment?: Moment };
-    // A server of an earlier release ignores the parameter and lists the Leases.
-    return oldest && moment ? { oldest, moment } : null;
+    return (await response.json()) as { oldest: Moment; moment: Moment };
   } catch (error) {
     if (error instanceof ApiError && error.code === 410) return null;
     throw error;
@@ -52,8 +50,7 @@ export async function changesOf(path: string, name: string, before?: number): Pr
   const response = await request(
     withQuery(path, { history: "changes", fieldSelector: `metadata.name=${name}`, before }),
   );
-  const { oldest, changes, more = false } = (await response.json()) as Partial<Changes>;
-  if (!oldest || !changes) throw new Error("This API server keeps no history.");
+  const { oldest, changes, more = false } = (await response.json()) as Changes;
   return { oldest, changes, more };
 }
 

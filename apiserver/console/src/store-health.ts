@@ -17,10 +17,9 @@ export interface Member {
   error: string | null;
 }
 
-/** Servers of earlier releases send only the members. */
 export interface StoreHealth {
   members: Member[];
-  quorum?: { state: "kept"; spare: number } | { state: "lost" | "unknown" };
+  quorum: { state: "kept"; spare: number } | { state: "lost" | "unknown" };
   alarms?: string[];
   machines?: { name: string; api: string | null }[];
 }
@@ -33,8 +32,8 @@ export function summary(
   if (!current) return { health: "unknown", members: "unknown", quorum: "the API server doesn't answer" };
   const up = store.members.filter((member) => !member.error).length;
   const members = `${up} of ${count(store.members.length, "member")}`;
-  if (store.quorum?.state === "lost") return { health: "failing", members, quorum: "no quorum" };
-  if (store.quorum?.state !== "kept") {
+  if (store.quorum.state === "lost") return { health: "failing", members, quorum: "no quorum" };
+  if (store.quorum.state !== "kept") {
     return { health: up === 0 ? "failing" : "unknown", members, quorum: "quorum unknown" };
   }
   const { spare } = store.quorum;
@@ -48,7 +47,7 @@ export function summary(
 /** Whether nothing can be written, so that objects no longer show what happens. */
 export function standsStill(store: StoreHealth): boolean {
   return (
-    store.quorum?.state === "lost" ||
+    store.quorum.state === "lost" ||
     (store.members.length > 0 && store.members.every((member) => member.error))
   );
 }

@@ -25,7 +25,7 @@ test("the store is green only by a current verdict without trouble", () => {
   });
   expect(summary(well, false).health).toBe("unknown");
   expect(summary({ ...well, alarms: ["NOSPACE"] }, true).health).toBe("failing");
-  expect(summary({ members: well.members }, true).health).toBe("unknown");
+  expect(summary({ ...well, quorum: { state: "unknown" } }, true).health).toBe("unknown");
   expect(summary(lost, true)).toEqual({ health: "failing", members: "1 of 3 members", quorum: "no quorum" });
 });
 

@@ -164,7 +164,7 @@ pub fn apply(
     let config = rewritten.as_ref().unwrap_or(config);
     let node = typed::Node::new(schema);
     let applied = Configuration::new(config, node, writer);
-    // Earlier releases stored the invalid entries of a webhook.
+    // A stored object may have invalid entries that a webhook has added.
     // They are dropped here, because other writes don't parse whole field sets.
     let mut managed = ManagedFields::default();
     for entry in Object::read(live).metadata().managed_fields().as_slice() {

@@ -10,7 +10,7 @@ use quantity::Quantity;
 
 /// Rounds the resource lists of an object that is written.
 ///
-/// Earlier releases stored finer quantities. Such an object keeps them, because rounding would change an
+/// A stored object may have finer quantities. It keeps them, because rounding would change an
 /// immutable pod spec or start a rollout. The ReplicaSets of a Deployment keep them too, because their
 /// templates must equal its own.
 pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {

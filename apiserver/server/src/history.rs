@@ -8,7 +8,7 @@
 //! The history also begins again when the resources of the `EncryptionConfiguration` change. A new server has
 //! none from before it joined. Writes during a restart get the time of the last renewal of a leader's Lease.
 //!
-//! A write has no user if it went through an API server of an earlier release or without a history, or if the
+//! A write has no user if it went through an API server without a history, or if the
 //! store was full. Nor do writes of a status, and those of the control plane and the nodes to pods. Then the
 //! field manager comes from the object's `managedFields`.
 

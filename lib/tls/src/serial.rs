@@ -19,8 +19,8 @@ pub(super) fn new(public_key: &[u8], now: Timestamp) -> Vec<u8> {
     bytes.take(BYTES).collect()
 }
 
-/// Returns when a certificate was issued. For one of another issuer or an earlier release, that is the start
-/// of its validity.
+/// Returns when a certificate was issued. If its serial number doesn't tell, that is the start of its
+/// validity.
 pub(super) fn issued_at(certificate: &X509Certificate<'_>) -> Timestamp {
     let from =
         Timestamp::from_second(certificate.validity().not_before.timestamp()).unwrap_or(Timestamp::MIN);

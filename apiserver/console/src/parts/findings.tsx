@@ -2,7 +2,7 @@
 
 import { inCommand, inText } from "../advice";
 import { withoutEscapes } from "../ansi";
-import { ApiError, request, withQuery } from "../api/client";
+import { request, withQuery } from "../api/client";
 import { findKind } from "../api/discovery";
 import { referenceTo, type KubeObject, type Reference } from "../api/objects";
 import { coreList, DIAGNOSIS } from "../api/paths";
@@ -30,12 +30,7 @@ const LOG_WAIT_MS = 3000;
 export function useDiagnosis(subject: Record<string, string | undefined>, trigger?: string): Polled<Report> {
   const path = withQuery(DIAGNOSIS, subject);
   const read = async () => {
-    const response = await request(path, { signal: AbortSignal.timeout(ANSWER_MS) }).catch((error: Error) => {
-      // During an upgrade, a load balancer may pick a server that lacks the path.
-      throw error instanceof ApiError && error.code === 404 && !subject.name
-        ? new Error("this API server runs an earlier release")
-        : error;
-    });
+    const response = await request(path, { signal: AbortSignal.timeout(ANSWER_MS) });
     return (await response.json()) as Report;
   };
   return usePolled(read, EVERY_MS, path, trigger);

@@ -33,8 +33,8 @@ pub use devices::set_taint_times;
 pub use service::is_externally_accessible;
 pub use storage::copy_data_source;
 
-/// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases
-/// stored objects without these structs. Returns whether the object changed. `previous` is `null`, or a
+/// Adds missing non-pointer structs to a stored built-in object, then applies defaults. A stored object
+/// may lack both. Returns whether the object changed. `previous` is `null`, or a
 /// complete earlier version.
 pub fn complete(object: &mut Value, previous: &Value) -> bool {
     let is_alike = |old: &&Value| old["kind"] == object["kind"] && old["apiVersion"] == object["apiVersion"];

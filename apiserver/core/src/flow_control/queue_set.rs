@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The cap on a priority level's queues, regardless of its configuration. The default levels have up to 128.
 const MAX_QUEUES: usize = 4096;
-/// The cap on `handSize`. Validation enforces it too, but earlier releases stored objects without that check.
+/// The cap on `handSize`. Validation enforces it too, but a stored object may exceed it.
 const MAX_HAND: usize = 15;
 
 /// The flow control decision for a new request.

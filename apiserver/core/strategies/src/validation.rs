@@ -3,8 +3,8 @@
 //! Runs after defaulting and admission. Follows `pkg/apis/*/validation/validation.go` (1.36): the same
 //! fields, kinds of error and texts. The shape (types, unknown fields) is checked earlier, by the schema.
 //!
-//! An update may keep the invalid values that the stored object has, because an earlier release
-//! may have accepted them.
+//! An update may keep the invalid values that the stored object has, because it may have been stored
+//! before the rule existed.
 
 mod admission_policy;
 mod autoscaling;

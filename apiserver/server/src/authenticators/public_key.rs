@@ -75,7 +75,7 @@ impl PublicKey {
                 let x = text(&coordinates[..size]);
                 let y = text(&coordinates[size..]);
                 if algorithm == Algorithm::ES256 {
-                    // The tokens of earlier releases have the hash of the point as their id.
+                    // Tokens that are stored in Secrets may have the hash of the point as their id.
                     // Verifiers outside of the cluster need to find the key by it.
                     ids.push(text(&Sha256::digest(point.data())));
                 }

@@ -239,8 +239,8 @@ impl TokenKeys {
         payload(token).ok_or(TokenError::Foreign)
     }
 
-    /// Caches the token if its signature is valid. All keys are tried, because earlier releases wrote other
-    /// key ids.
+    /// Caches the token if its signature is valid. All keys are tried, because a token that is stored in a
+    /// Secret may have another kind of key id.
     fn check_signature(&self, token: &str, digest: TokenDigest) -> Result<(), TokenError> {
         if !self
             .keys

@@ -39,14 +39,11 @@ pub(crate) struct Session {
     groups: Vec<String>,
     iat: i64,
     exp: i64,
-    /// Tokens of earlier releases have no ID.
-    #[serde(default)]
     jti: String,
     /// The serial number of the certificate and the time of its issue.
-    /// Tokens of earlier releases have neither.
-    #[serde(default, rename = "trireme/serial")]
+    #[serde(rename = "trireme/serial")]
     serial: String,
-    #[serde(default, rename = "trireme/issued")]
+    #[serde(rename = "trireme/issued")]
     issued_at: Timestamp,
 }
 

@@ -71,7 +71,7 @@ pub(super) async fn erase(
     check_permission(state, user, "delete", &resource, namespace, &name).await?;
     if !all_replicas_erase(state).await? {
         return Err(ApiError::bad_request(
-            "a server of an earlier release would keep the values; finish the upgrade first",
+            "a server of release 0.4.0 would keep the values; finish the upgrade first",
         ));
     }
     let directory = resource.key_prefix("");

@@ -31,7 +31,7 @@ pub(super) async fn check_all(channel: &Channel, codec: &Codec) -> Result<(), St
 }
 
 /// Checks the first few Namespace objects of a store that has an identity record. The record alone proves
-/// nothing, because earlier releases also wrote it into stores with another API server's data.
+/// nothing, because some stores have it beside another API server's data.
 pub(super) async fn check_namespaces(channel: &Channel, codec: &Codec) -> Result<(), StoreError> {
     let page = read(
         channel,

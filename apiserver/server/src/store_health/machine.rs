@@ -20,6 +20,6 @@ pub struct Machine {
     pub zone: Option<String>,
     /// The version of Trireme.
     pub release: String,
-    /// Such as `amd64`. Earlier releases record none.
+    /// Such as `amd64`. A stored record may lack it.
     pub architecture: String,
 }

@@ -282,8 +282,8 @@ pub(super) fn to_v1(object: &mut Value) {
     }
 }
 
-/// Converts a list of metrics in place. A source that is in the format of v2, as earlier releases
-/// wrote it, is kept.
+/// Converts a list of metrics in place. Stored annotations may have a source in the format of v2, which is
+/// kept.
 fn metrics_to_v2(metrics: &mut Value, sources: &Sources) {
     for metric in tree::list_mut(metrics, &[]) {
         for (kind, fields) in sources {

@@ -232,7 +232,7 @@ impl Compiler {
         if !KEYWORDS.into_iter().any(|keyword| schema.has(keyword)) {
             return None;
         }
-        // Earlier releases didn't check the types below `items`.
+        // A stored CRD may have unchecked types below `items`.
         // Treat a non-numeric limit as absent, not as zero.
         let number = |field| schema.get(field)?.as_f64();
         let size = |field| usize::try_from(schema.get(field)?.as_u64()?).ok();

@@ -33,7 +33,7 @@ impl CustomStrategy {
         }
         let mut of_embedded = embedded::validate(root, new, &FieldPath::default());
         if let Some(old) = old.filter(|_| !of_embedded.is_empty()) {
-            // Earlier releases didn't check the metadata, so an object may keep these errors.
+            // A stored object may have invalid metadata here, and may keep those errors.
             let known = embedded::validate(root, old, &FieldPath::default());
             let known = BTreeSet::from_iter(known.iter().map(FieldError::to_string));
             of_embedded.retain(|error| !known.contains(&error.to_string()));

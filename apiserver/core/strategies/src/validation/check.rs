@@ -192,7 +192,7 @@ pub(super) fn template_metadata(given: ObjectMeta<'_>, path: &FieldPath) -> Erro
 }
 
 /// Validates `new`, and leaves out the errors that `old` has too, also at another index of a list.
-/// So an update may keep what an earlier release accepted. `old` is only validated if `new` has errors.
+/// So an update may keep what is stored. `old` is only validated if `new` has errors.
 pub(super) fn ratchet<T>(new: T, old: T, validate: impl Fn(T) -> ErrorList) -> ErrorList {
     let mut errors = validate(new);
     if errors.is_empty() {

@@ -14,8 +14,6 @@ use quantity::Quantity;
 use super::{check, storage};
 
 const MAX_NODE_ID: usize = 256;
-/// The field manager of our node agent.
-const AGENT: &str = "trireme-agent";
 
 pub(super) fn driver(object: &Value) -> ErrorList {
     let spec = CSIDriver::new(object).spec();
@@ -125,14 +123,7 @@ pub(super) fn node(object: &Value) -> ErrorList {
 }
 
 /// A node's driver can only change its `allocatable`. It is removed and added again for other changes.
-///
-/// A CSINode that our agent has written is exempt, because agents of earlier releases change a
-/// driver in place.
 pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
-    let writers = CSINode::new(old).metadata().managed_fields();
-    if writers.iter().any(|entry| entry.manager() == AGENT) {
-        return ErrorList::new();
-    }
     let [new, old] = [new, old].map(|node| CSINode::new(node).spec().drivers());
     let known: BTreeMap<_, _> = old.iter().map(|driver| (driver.name(), driver)).collect();
     let is_changed = |driver: &CSINodeDriver<'_>| {

@@ -73,7 +73,7 @@ pub(super) fn class(object: &Value) -> ErrorList {
 
 pub(super) fn claim(object: &Value) -> ErrorList {
     let claim = ResourceClaim::new(object);
-    // A generated claim has the selectors of a stored template, which an earlier release may have accepted.
+    // A generated claim has the selectors of a stored template, which may break newer rules.
     let is_generated = claim.metadata().annotations().get(POD_CLAIM_NAME).is_some();
     let compile: Compile = if is_generated {
         Env::compile

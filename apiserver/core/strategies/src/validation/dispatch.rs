@@ -23,8 +23,8 @@ fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[
     check::immutable(new, old, fields, &FieldPath::new("spec"))
 }
 
-/// Calls `validate` with the stored object, and if that fails, again with the defaults that an earlier
-/// release may not have set. The last attempt also drops the fields that only an earlier release knew, as a
+/// Calls `validate` with the stored object, and if that fails, again with the defaults that it may
+/// lack. The last attempt also drops the stored fields that the schema doesn't have, as a
 /// PUT does and a patch doesn't. Otherwise these differences would count as a change of an immutable field.
 fn with_current_defaults(
     group: &str,

@@ -113,15 +113,7 @@ pub(super) fn update_subresource(subresource: &str, new: &mut Value, old: &Value
         "binding" => drop(Pod::edit(new).status().remove(PodStatus::NOMINATED_NODE_NAME)),
         "status" => {
             keep_all_but_status(new, old);
-            let old = Pod::new(old);
-            keep_omitted(Pod::edit(new).status(), old.status());
-            // Agents of earlier releases report the static pod's class, and admission can give
-            // its mirror another one.
-            if old.metadata().annotations().get(MIRROR).is_some() {
-                Pod::edit(new)
-                    .status()
-                    .copy_from(old.status(), PodStatus::QOS_CLASS);
-            }
+            keep_omitted(Pod::edit(new).status(), Pod::new(old).status());
         }
         _ => {}
     }

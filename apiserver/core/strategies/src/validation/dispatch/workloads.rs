@@ -2,7 +2,7 @@
 //!
 //! A rule either looks at one object, or compares it with the old one. An update may keep the violations of
 //! the first sort that the stored object has. This stands for upstream's validation options, such as
-//! `AllowIndivisibleHugePagesValues`, and keeps objects usable that an earlier release accepted.
+//! `AllowIndivisibleHugePagesValues`, and keeps stored objects usable that break a newer rule.
 
 use apiserver_objects_core::field_error::{ErrorList, FieldPath};
 use jsontree::Value;
