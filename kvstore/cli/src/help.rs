@@ -14,7 +14,7 @@ pub fn usage(program: &str) -> String {
         "Usage:\n\n  {program} [FLAGS]\n    Run a member of the store, which speaks etcd v3.\n\n  \
          {program} --config-file FILE\n    The same, configured by a file in etcd's format.\n\n  \
          {program} rejoin [FLAGS]\n    Move a damaged member's files aside, and run it with the data of the others.\n\n  \
-         {program} --version\n  {program} -h | --help\n  {program} gateway start [FLAGS]\n\n\
+         {program} --version\n  {program} -h | --help\n\n\
          Example:\n\n  {program} {EXAMPLE}\n    Run a single member on localhost.\n\n\
          Every flag can also be given as a variable: --listen-client-urls as ETCD_LISTEN_CLIENT_URLS.\n"
     );

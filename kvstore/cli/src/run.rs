@@ -4,7 +4,7 @@ use crate::command_line::{self, ArgumentError};
 use crate::options::{ConfigError, Options};
 use crate::settings::Settings;
 use crate::url::join;
-use crate::{config_file, environment, gateway, help, logging, readiness, tracing_flags, validation};
+use crate::{config_file, environment, help, logging, readiness, tracing_flags, validation};
 use kvstore_server::{Member, MemberConfig};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -113,11 +113,6 @@ fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, Con
 /// Runs a member in the foreground until SIGTERM or SIGINT.
 /// `program` is the name under which it was called, and `arguments` are those after it.
 pub fn main(program: &str, arguments: &[String]) -> ExitCode {
-    if let [command, flags @ ..] = arguments
-        && command == gateway::COMMAND
-    {
-        return gateway::main(program, flags);
-    }
     let (rejoins, arguments) = match arguments {
         [command, flags @ ..] if command == REJOIN => (true, flags),
         flags => (false, flags),

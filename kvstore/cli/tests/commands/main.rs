@@ -1,6 +1,5 @@
 //! Runs the `kvstore` binary.
 
-mod gateway;
 mod logs;
 mod members;
 mod process;

@@ -1,6 +1,6 @@
 //! Regression tests for vulnerabilities of etcd. `docs/advisories.md` says which test is for which.
 
-use super::{Command, Member, etcdctl, free_port, issue, kvstore, member, secure, succeed, url, wait};
+use super::{Command, Member, etcdctl, free_port, issue, member, secure, succeed, url, wait};
 
 #[test]
 fn a_listener_for_grpc_alone_refuses_weak_ciphers_and_revoked_certificates() {
@@ -96,32 +96,4 @@ fn a_password_reaches_neither_the_disk_nor_the_log() {
     };
     assert_eq!((is_stored(value), is_stored(password)), (true, false));
     assert!(!member.says(password));
-}
-
-#[test]
-fn a_gateway_refuses_to_be_its_own_endpoint_and_to_vouch_for_others() {
-    for (listen, endpoint, more, expected) in [
-        ("127.0.0.1", "localhost", None, "the gateway's own address"),
-        ("0.0.0.0", "127.0.0.2", None, "the gateway's own address"),
-        ("127.0.0.1", "127.0.0.2", None, "ready to proxy"),
-        (
-            "127.0.0.1",
-            "127.0.0.2",
-            Some("--trusted-ca-file=ca.crt"),
-            "is not supported",
-        ),
-    ] {
-        let port = free_port();
-        let mut command = kvstore();
-        command
-            .args([
-                "gateway",
-                "start",
-                &format!("--listen-addr={listen}:{port}"),
-                &format!("--endpoints={endpoint}:{port}"),
-            ])
-            .args(more);
-        let gateway = Member::start(command);
-        assert!(wait(|| gateway.says(expected)), "{listen} {endpoint}");
-    }
 }
