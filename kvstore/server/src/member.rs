@@ -120,6 +120,18 @@ pub async fn listen(env: &Env, address: &str) -> Result<Box<dyn Listener>, Membe
     })
 }
 
+type Tasks = TaskSet<Result<(), MemberError>>;
+
+/// The parts of a member whose Raft runs.
+struct Replica {
+    ids: MemberIds,
+    contact: Arc<Contact>,
+    shared: Shared,
+    changes: Changes,
+    /// Stops the services and the background tasks.
+    stop: CancellationToken,
+}
+
 impl OpenMember {
     /// Serves until `cancel` is cancelled.
     pub async fn run(self, mut listeners: Listeners, cancel: CancellationToken) -> Result<(), MemberError> {
@@ -129,45 +141,73 @@ impl OpenMember {
         let peers = Peers::new(&self.config, &self.env);
         // The member shuts down in two steps: this token stops the services and background tasks,
         // and then Raft stops.
-        let services = CancellationToken::new();
-        let gate = Arc::new(RaftGate::default());
-        let for_peers = ForPeers::default();
-        let mut tasks: TaskSet<Result<(), MemberError>> = TaskSet::default();
-        for peers in self.config.all_peer_listeners() {
-            let listener = listeners.take(&self.env, &peers.address).await?;
-            tasks.spawn(self.serve_peers(
-                peers,
-                listener,
-                Arc::clone(&gate),
-                for_peers.clone(),
-                services.clone(),
-            ));
-        }
-        let stored = self.identity_store.identity();
-        let size = stored.initial.len().max(self.config.initial_cluster.len());
-        if is_unattached(stored.standing()) && size > 1 {
+        let stop = CancellationToken::new();
+        let mut tasks = Tasks::default();
+        // Peers are served first, because the members that found a cluster ask each other.
+        let for_peers = self.listen_for_peers(&mut listeners, &mut tasks, &stop).await?;
+        if self.has_to_find_others() {
             // Joining may take long. Meanwhile clients must be refused, so that they try another member.
             listeners.0.clear();
         }
         let identity = tokio::select! {
             biased;
             () = cancel.cancelled() => {
-                services.cancel();
+                stop.cancel();
                 tasks.shutdown().await;
                 return Ok(());
             }
             identity = self.identify(&peers) => identity?,
         };
+        let (replica, driver) = self.start_replica(&identity, peers, &mut tasks, &stop).await?;
+        let consensus = &replica.shared.consensus;
+        let just_bootstrapped = self.initialize(consensus.raft(), &identity).await?;
+        self.open_to_peers(&replica, &for_peers, &mut tasks);
+        self.listen_for_clients(&replica, &mut listeners, &mut tasks)
+            .await?;
+        if !just_bootstrapped {
+            elect_sole_voter(consensus).await?;
+        }
+        self.spawn_replica_tasks(&replica, driver, &mut tasks);
+        let outcome = supervise(&mut tasks, &cancel).await;
+        self.shut_down(consensus, &mut tasks, &stop, outcome).await
+    }
+
+    /// Serves the peer ports. Only the membership service responds until [`Self::open_to_peers`].
+    async fn listen_for_peers(
+        &self,
+        listeners: &mut Listeners,
+        tasks: &mut Tasks,
+        stop: &CancellationToken,
+    ) -> Result<ForPeers, MemberError> {
+        let for_peers = ForPeers::default();
+        for peers in self.config.all_peer_listeners() {
+            let listener = listeners.take(&self.env, &peers.address).await?;
+            tasks.spawn(self.serve_peers(peers, listener, for_peers.clone(), stop.clone()));
+        }
+        Ok(for_peers)
+    }
+
+    /// Whether this member belongs to no cluster yet, and can't found one alone.
+    fn has_to_find_others(&self) -> bool {
+        let stored = self.identity_store.identity();
+        let size = stored.initial.len().max(self.config.initial_cluster.len());
+        is_unattached(stored.standing()) && size > 1
+    }
+
+    /// Starts Raft, and builds what the services share. Raft has no clock until the returned driver runs.
+    async fn start_replica(
+        &self,
+        identity: &Identity,
+        peers: Peers,
+        tasks: &mut Tasks,
+        stop: &CancellationToken,
+    ) -> Result<(Replica, Driver), MemberError> {
         let cluster = ClusterId(identity.cluster);
         let id = MemberId(identity.member);
         let ids = MemberIds { cluster, member: id };
         let peers = peers.within(cluster);
-        let contact = Arc::new(Contact::new(
-            id,
-            &self.config,
-            self.log.clone(),
-            self.env.injected_bug,
-        ));
+        let contact = Contact::new(id, &self.config, self.log.clone(), self.env.injected_bug);
+        let contact = Arc::new(contact);
         let raft = self.start_raft(ids, &peers, &contact).await?;
         let driver = Driver {
             cluster,
@@ -179,7 +219,7 @@ impl OpenMember {
         };
         let consensus = Consensus::new(
             ids,
-            raft.clone(),
+            raft,
             peers,
             Arc::clone(&self.store),
             &self.env,
@@ -193,14 +233,14 @@ impl OpenMember {
             ReadBarrier::start(consensus.clone(), Arc::clone(&self.store.metrics)),
             Arc::clone(&self.auth),
             self.env.random.fork(),
-            services.clone(),
+            stop.clone(),
         );
         let disk_monitor = DiskMonitor {
             consensus: consensus.clone(),
             reclaimer: shared.reclaimer.clone(),
             cap: self.config.budget_cap_bytes,
         };
-        if let Some(monitoring) = disk_monitor.start(services.clone()) {
+        if let Some(monitoring) = disk_monitor.start(stop.clone()) {
             tasks.spawn(monitoring);
         }
         let rules = Rules {
@@ -208,147 +248,151 @@ impl OpenMember {
             max_learners: self.config.max_learners,
             health_interval: self.config.health_interval,
         };
-        let changes = Changes::new(consensus.clone(), rules, self.env.random.fork());
-        let just_bootstrapped = self.initialize(&raft, &identity).await?;
-        consensus.learn_addresses();
-        self.identity_store.open_changes(changes.clone());
-        for_peers.open(&shared);
-        let repair = Repair::new(&self.config, consensus.clone(), self.log.clone());
-        tasks.spawn(Arc::clone(&repair).run(services.clone()));
-        gate.open(Inside {
-            repair,
-            raft: raft.clone(),
-            contact,
-            store: Arc::clone(&self.store),
+        let replica = Replica {
             ids,
+            contact,
+            shared,
+            changes: Changes::new(consensus, rules, self.env.random.fork()),
+            stop: stop.clone(),
+        };
+        Ok((replica, driver))
+    }
+
+    /// Lets the other members' messages through to Raft and to the services that need it.
+    fn open_to_peers(&self, replica: &Replica, for_peers: &ForPeers, tasks: &mut Tasks) {
+        let consensus = &replica.shared.consensus;
+        consensus.learn_addresses();
+        self.identity_store.open_changes(replica.changes.clone());
+        for_peers.open(&replica.shared);
+        let repair = Repair::new(&self.config, consensus.clone(), self.log.clone());
+        tasks.spawn(Arc::clone(&repair).run(replica.stop.clone()));
+        for_peers.gate.open(Inside {
+            repair,
+            raft: consensus.raft().clone(),
+            contact: Arc::clone(&replica.contact),
+            store: Arc::clone(&self.store),
+            ids: replica.ids,
         });
+    }
+
+    /// Serves the client ports and those for metrics.
+    async fn listen_for_clients(
+        &self,
+        replica: &Replica,
+        listeners: &mut Listeners,
+        tasks: &mut Tasks,
+    ) -> Result<(), MemberError> {
+        let Replica {
+            shared,
+            changes,
+            stop,
+            ..
+        } = replica;
         for clients in self.config.all_client_listeners() {
             let listener = listeners.take(&self.env, &clients.address).await?;
-            tasks.spawn(self.serve_clients(
-                clients,
-                listener,
-                shared.clone(),
-                changes.clone(),
-                services.clone(),
-            ));
+            tasks.spawn(self.serve_clients(clients, listener, shared.clone(), changes.clone(), stop.clone()));
         }
         for metrics in &self.config.metrics_listen {
             let listener = listeners.take(&self.env, &metrics.address).await?;
             let security = Security::from(self.config.client_tls.clone().filter(|_| metrics.tls));
             let limits = self.config.client_limits;
             let router = Router::default().with_http(HttpEndpoints::observed(shared.clone()));
-            let stop = services.clone();
-            let env = self.env.clone();
+            let (env, stop) = (self.env.clone(), stop.clone());
             let serving = grpc_server::serve(env, listener, Endpoint::Client, security, router, limits, stop);
             tasks.spawn(serving.map(Ok));
         }
-        // A sole voter can elect itself without waiting for the election timeout.
-        let status = consensus.cluster_status();
-        if status.voters == [id] && !status.leads && !just_bootstrapped {
-            raft.trigger()
-                .elect(false)
-                .await
-                .map_err(|error| MemberError::Raft(error.into()))?;
-        }
-        let stop_tasks = services.clone();
-        let store = Arc::clone(&self.store);
+        Ok(())
+    }
+
+    /// Spawns all background work of a member that takes part in Raft.
+    fn spawn_replica_tasks(&self, replica: &Replica, driver: Driver, tasks: &mut Tasks) {
+        let Replica {
+            shared,
+            changes,
+            stop,
+            ..
+        } = replica;
+        let consensus = &shared.consensus;
         let clock = Arc::clone(&self.env.clock);
-        tasks.spawn(leadership::run(consensus.clone(), clock, stop_tasks.clone()).map(Ok));
-        tasks.spawn({
-            let store = Arc::clone(&store);
-            let stop_tasks = stop_tasks.clone();
-            let pace = self.config.compaction_pace;
-            let clock = Arc::clone(&self.env.clock);
-            async move { Ok(compactor::run(store, pace, clock, stop_tasks).await?) }
-        });
-        self.spawn_maintenance(&mut tasks, &shared, &stop_tasks);
-        tasks.spawn(reconcile(changes.clone(), stop_tasks.clone()).map(Ok));
-        tasks.spawn(probe_peers(
-            consensus.clone(),
-            Arc::clone(&self.identity_store),
-            stop_tasks.clone(),
-        ));
-        tasks.spawn(driver.run(consensus.role_changes(), stop_tasks.clone()).map(Ok));
-        tasks.spawn({
-            let published = background_tasks::publish(
-                self.config.clone(),
-                id,
-                consensus.clone(),
-                Arc::clone(&store),
-                stop_tasks.clone(),
-            );
-            let name = self.config.name.clone();
-            let barrier = shared.barrier.clone();
-            let ready = self.ready.clone();
-            async move {
-                published.await?;
-                tokio::select! {
-                    biased;
-                    () = stop_tasks.cancelled() => {}
-                    () = background_tasks::wait_until_caught_up(barrier) => {
-                        tracing::info!(name, %id, "ready to serve client requests");
-                        ready.cancel();
-                    }
-                }
-                Ok(())
-            }
-        });
-        tasks.spawn(background_tasks::watch_health(
-            raft.clone(),
-            store,
-            services.clone(),
-        ));
-        let outcome = loop {
+        tasks.spawn(leadership::run(consensus.clone(), Arc::clone(&clock), stop.clone()).map(Ok));
+        let store = Arc::clone(&self.store);
+        let compaction = compactor::run(
+            Arc::clone(&store),
+            self.config.compaction_pace,
+            clock,
+            stop.clone(),
+        );
+        tasks.spawn(async move { Ok(compaction.await?) });
+        self.spawn_maintenance(tasks, shared, stop);
+        tasks.spawn(reconcile(changes.clone(), stop.clone()).map(Ok));
+        let identity_store = Arc::clone(&self.identity_store);
+        tasks.spawn(probe_peers(consensus.clone(), identity_store, stop.clone()));
+        tasks.spawn(driver.run(consensus.role_changes(), stop.clone()).map(Ok));
+        self.spawn_readiness(replica, tasks);
+        let raft = consensus.raft().clone();
+        tasks.spawn(background_tasks::watch_health(raft, store, stop.clone()));
+    }
+
+    /// Publishes this member's attributes, and reports it as ready once it has caught up.
+    fn spawn_readiness(&self, replica: &Replica, tasks: &mut Tasks) {
+        let id = replica.ids.member;
+        let stop = replica.stop.clone();
+        let published = background_tasks::publish(
+            self.config.clone(),
+            id,
+            replica.shared.consensus.clone(),
+            Arc::clone(&self.store),
+            stop.clone(),
+        );
+        let name = self.config.name.clone();
+        let barrier = replica.shared.barrier.clone();
+        let ready = self.ready.clone();
+        tasks.spawn(async move {
+            published.await?;
             tokio::select! {
                 biased;
-                () = cancel.cancelled() => break Ok(()),
-                finished = tasks.join_next() => match finished {
-                    // Some tasks end normally, such as the one that publishes this member's attributes.
-                    Some(Ok(Ok(()))) => {}
-                    Some(Ok(Err(error))) => break Err(error),
-                    Some(Err(error)) => break Err(error.into()),
-                    None => break Ok(()),
-                },
+                () = stop.cancelled() => {}
+                () = background_tasks::wait_until_caught_up(barrier) => {
+                    tracing::info!(name, %id, "ready to serve client requests");
+                    ready.cancel();
+                }
             }
-        };
+            Ok(())
+        });
+    }
+
+    /// Stops the tasks and then Raft. `outcome` is the reason for stopping.
+    async fn shut_down(
+        &self,
+        consensus: &Consensus,
+        tasks: &mut Tasks,
+        stop: &CancellationToken,
+        outcome: Result<(), MemberError>,
+    ) -> Result<(), MemberError> {
         if outcome.is_ok() {
             // Hand over before the services stop, because the successor may need this member's vote.
-            background_tasks::transfer_leadership(&consensus).await;
+            background_tasks::transfer_leadership(consensus).await;
         }
-        services.cancel();
+        stop.cancel();
         let drained = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tasks.shutdown().await;
         }
-        if let Err(error) = raft.shutdown().await {
+        if let Err(error) = consensus.raft().shutdown().await {
             tracing::warn!(%error, "failed to shut down Raft cleanly");
         }
+        outcome?;
         // This sync is only an optimization: after a clean stop, no entry has to be applied again.
-        if outcome.is_ok() {
-            self.store.engine().sync()?;
-        }
-        outcome
+        Ok(self.store.engine().sync()?)
     }
 
     /// Spawns the maintenance tasks: log retention, quota, automatic compaction, and the checks for damage,
     /// stalls and consistency.
-    fn spawn_maintenance(
-        &self,
-        tasks: &mut TaskSet<Result<(), MemberError>>,
-        shared: &Shared,
-        stop_tasks: &CancellationToken,
-    ) {
-        tasks.spawn(background_tasks::scrub(
-            Arc::clone(&self.store),
-            stop_tasks.clone(),
-        ));
+    fn spawn_maintenance(&self, tasks: &mut Tasks, shared: &Shared, stop: &CancellationToken) {
+        tasks.spawn(background_tasks::scrub(Arc::clone(&self.store), stop.clone()));
         let missed = Arc::clone(&self.identity_store.missed_probes);
-        tasks.spawn(
-            avoid_leading_if_unreachable(shared.consensus.clone(), missed, stop_tasks.clone()).map(Ok),
-        );
-        tasks.spawn(
-            avoid_leading_if_lossy(shared.consensus.clone(), self.env.clone(), stop_tasks.clone()).map(Ok),
-        );
+        tasks.spawn(avoid_leading_if_unreachable(shared.consensus.clone(), missed, stop.clone()).map(Ok));
+        tasks.spawn(avoid_leading_if_lossy(shared.consensus.clone(), self.env.clone(), stop.clone()).map(Ok));
         let log_purger = LogPurger {
             raft: shared.consensus.raft().clone(),
             log: self.log.clone(),
@@ -357,7 +401,7 @@ impl OpenMember {
             bytes: self.config.log_bytes,
             injected_bug: self.env.injected_bug,
         };
-        tasks.spawn(log_purger.run(stop_tasks.clone()));
+        tasks.spawn(log_purger.run(stop.clone()));
         let checker = Checker {
             options: self.config.corrupt_check,
             consensus: shared.consensus.clone(),
@@ -366,22 +410,21 @@ impl OpenMember {
         };
         let consensus = shared.consensus.clone();
         let store = Arc::clone(&shared.store);
-        tasks.spawn(shared.quota.clone().watch(stop_tasks.clone()).map(Ok));
+        tasks.spawn(shared.quota.clone().watch(stop.clone()).map(Ok));
         let mode = self.config.auto_compaction;
-        let compaction =
-            auto_compaction::run(mode, consensus.clone(), Arc::clone(&store), stop_tasks.clone());
+        let compaction = auto_compaction::run(mode, consensus.clone(), Arc::clone(&store), stop.clone());
         tasks.spawn(compaction.map(Ok));
         let first_check = corruption::request_check(
             self.config.corrupt_check,
             consensus.clone(),
             Arc::clone(&shared.check_soon),
-            stop_tasks.clone(),
+            stop.clone(),
         );
         tasks.spawn(first_check.map(Ok));
         let monitor = StallMonitor::new(&self.config, consensus.clone(), self.log.clone());
-        tasks.spawn(monitor.run(stop_tasks.clone()).map(Ok));
-        tasks.spawn(checker.run(stop_tasks.clone()).map(Ok));
-        tasks.spawn(corruption::avoid_leading_if_corrupt(consensus, store, stop_tasks.clone()).map(Ok));
+        tasks.spawn(monitor.run(stop.clone()).map(Ok));
+        tasks.spawn(checker.run(stop.clone()).map(Ok));
+        tasks.spawn(corruption::avoid_leading_if_corrupt(consensus, store, stop.clone()).map(Ok));
     }
 
     /// The stored identity of this member. With an empty data directory, it first bootstraps or
@@ -532,7 +575,6 @@ impl OpenMember {
         &self,
         peers: PeerListener,
         listener: Box<dyn Listener>,
-        gate: Arc<RaftGate>,
         late: ForPeers,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), MemberError>> + Send + 'static {
@@ -543,7 +585,7 @@ impl OpenMember {
             ..ConnectionLimits::default()
         };
         let raft = RaftService::new(
-            gate,
+            Arc::clone(&late.gate),
             Arc::clone(self.store.engine()),
             self.env.random.fork(),
             Arc::clone(&self.store.metrics),
@@ -567,9 +609,35 @@ impl OpenMember {
     }
 }
 
-/// The peer services other than Raft. They become available once this member has joined its cluster.
+/// A sole voter elects itself without waiting for the election timeout.
+async fn elect_sole_voter(consensus: &Consensus) -> Result<(), MemberError> {
+    let status = consensus.cluster_status();
+    if status.voters == [consensus.id] && !status.leads {
+        let elected = consensus.raft().trigger().elect(false).await;
+        elected.map_err(|error| MemberError::Raft(error.into()))?;
+    }
+    Ok(())
+}
+
+/// Waits until `cancel` is cancelled or a task fails.
+async fn supervise(tasks: &mut Tasks, cancel: &CancellationToken) -> Result<(), MemberError> {
+    loop {
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => return Ok(()),
+            finished = tasks.join_next() => match finished {
+                // Some tasks end normally, such as the one that publishes this member's attributes.
+                Some(outcome) => outcome??,
+                None => return Ok(()),
+            },
+        }
+    }
+}
+
+/// The peer services that become available once this member has joined its cluster.
 #[derive(Clone, Default)]
 struct ForPeers {
+    gate: Arc<RaftGate>,
     leader: LateService<LeaderServer<LeaderService>>,
     integrity: LateService<IntegrityServer<IntegrityService>>,
 }
