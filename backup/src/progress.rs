@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
-use support::prometheus::{self, declare, sample};
+use support::metrics::{Exposition, Labels};
 use trireme_formats::backup_policy::Policy;
 use trireme_host::requests;
 
@@ -169,15 +169,14 @@ fn works(policy: &Policy) -> Vec<Work> {
 /// Returns the backup metrics in the Prometheus text format.
 pub fn metrics() -> String {
     let samples = *SAMPLES.lock();
-    let mut text = String::new();
+    let mut all = Exposition::default();
     for ((name, help), value) in GAUGES.into_iter().zip(samples) {
-        prometheus::describe(&mut text, name, help);
-        declare(&mut text, name, "gauge");
+        all.describe(name, help);
         if let Some(value) = value {
-            sample(&mut text, name, "", value);
+            all.gauge(name, &Labels::default(), value);
         }
     }
-    text
+    all.into_text()
 }
 
 /// Records a success, and removes an earlier failure.

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 
 /// An account may have this many times the free capacity. Alone, it gets seven eighths.
 const TIMES_FREE: u64 = 7;
@@ -298,37 +298,35 @@ impl Budget {
         }
     }
 
-    pub(crate) fn write_metrics(&self, text: &mut String) {
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
         let (space, refusals) = {
             let recent = self.recent.lock();
             (recent.space, recent.refusals)
         };
-        let mut gauges = ["capacity", "used", "account"].map(|name| (name, Vec::new()));
+        let mut gauge = |name: &str, labels: &Labels, cost: Cost| {
+            let name = format!("trireme_apiserver_budget_{name}_bytes");
+            all.gauge(&name, &labels.with("of", "memory"), cost.memory);
+            if space.is_some() {
+                all.gauge(&name, &labels.with("of", "store"), cost.stored);
+            }
+        };
         for (pool, name) in [(Pool::Objects, "objects"), (Pool::Events, "events")] {
-            let labels = format!("pool={name:?}");
-            gauges[0].1.push((labels.clone(), self.capacity(pool, space)));
-            self.ledger(pool).read(|all| {
-                gauges[1].1.push((labels.clone(), all.total()));
-                let mut largest = Vec::from_iter(all.iter());
+            let labels = Labels::new(&[("pool", name)]);
+            gauge("capacity", &labels, self.capacity(pool, space));
+            self.ledger(pool).read(|accounts| {
+                gauge("used", &labels, accounts.total());
+                let mut largest: Vec<_> = accounts.iter().collect();
                 largest.sort_by_key(|(_, cost)| std::cmp::Reverse(cost.memory));
                 for (account, cost) in largest.into_iter().take(NAMED) {
-                    gauges[2].1.push((format!("{labels},account={account:?}"), cost));
+                    gauge("account", &labels.with("account", account), cost);
                 }
             });
         }
-        for (name, samples) in gauges {
-            let name = format!("trireme_apiserver_budget_{name}_bytes");
-            declare(text, &name, "gauge");
-            for (labels, cost) in samples {
-                sample(text, &name, &format!("{labels},of=\"memory\""), cost.memory);
-                if space.is_some() {
-                    sample(text, &name, &format!("{labels},of=\"store\""), cost.stored);
-                }
-            }
-        }
-        let name = "trireme_apiserver_budget_refusals_total";
-        declare(text, name, "counter");
-        sample(text, name, "", refusals);
+        all.counter(
+            "trireme_apiserver_budget_refusals_total",
+            &Labels::default(),
+            refusals,
+        );
     }
 }
 

@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 use survey::{Subject, Survey};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -54,7 +54,7 @@ pub(crate) struct Diagnosis {
 
 struct Counts {
     at: Instant,
-    by_labels: BTreeMap<String, usize>,
+    by_labels: BTreeMap<Labels, usize>,
     gaps: usize,
 }
 
@@ -122,17 +122,15 @@ impl Diagnosis {
     }
 
     /// Writes the last counts, and asks for new ones.
-    pub(crate) fn write_metrics(&self, text: &mut String) {
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
         self.scraped.notify_waiters();
         let counts = self.counts.lock();
         let counts = counts.as_ref().filter(|counts| counts.at.elapsed() < METRICS_TTL);
-        declare(text, PROBLEMS, "gauge");
-        for (labels, count) in counts.iter().flat_map(|counts| &counts.by_labels) {
-            sample(text, PROBLEMS, labels, count);
-        }
-        declare(text, GAPS, "gauge");
         if let Some(counts) = counts {
-            sample(text, GAPS, "", counts.gaps);
+            for (labels, count) in &counts.by_labels {
+                all.gauge(PROBLEMS, labels, *count);
+            }
+            all.gauge(GAPS, &Labels::default(), counts.gaps);
         }
     }
 
@@ -150,12 +148,13 @@ impl Diagnosis {
             {
                 let mut by_labels = BTreeMap::new();
                 for problem in findings.problems() {
-                    let labels = format!(
-                        "rule={:?},scope={},severity={}",
-                        problem.rule,
-                        json!(problem.scope),
-                        json!(problem.severity)
-                    );
+                    // The labels have the words of the report's JSON.
+                    let (scope, severity) = (json!(problem.scope), json!(problem.severity));
+                    let labels = Labels::new(&[
+                        ("rule", &problem.rule),
+                        ("scope", scope.as_str().unwrap_or_default()),
+                        ("severity", severity.as_str().unwrap_or_default()),
+                    ]);
                     *by_labels.entry(labels).or_default() += 1;
                 }
                 *self.counts.lock() = Some(Counts {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 use tokio::sync::oneshot;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
@@ -240,32 +240,25 @@ impl FlowController {
     }
 
     /// Writes upstream's `apiserver_flowcontrol_*` metrics.
-    pub(crate) fn write_metrics(&self, text: &mut String) {
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
         let queues = self.queues.lock();
-        for (name, of) in [
-            ("current_executing_requests", 0),
-            ("current_inqueue_requests", 1),
-            ("nominal_limit_seats", 2),
-        ] {
-            let name = format!("apiserver_flowcontrol_{name}");
-            declare(text, &name, "gauge");
-            for (level, running, waiting, seats) in queues.levels.stats() {
-                let value = [running, waiting, seats][of];
-                sample(text, &name, &format!("priority_level={level:?}"), value);
-            }
+        for (level, running, waiting, seats) in queues.levels.stats() {
+            let labels = Labels::new(&[("priority_level", level)]);
+            all.gauge(
+                "apiserver_flowcontrol_current_executing_requests",
+                &labels,
+                running,
+            );
+            all.gauge("apiserver_flowcontrol_current_inqueue_requests", &labels, waiting);
+            all.gauge("apiserver_flowcontrol_nominal_limit_seats", &labels, seats);
         }
-        for (name, is_dispatched) in [("dispatched", true), ("rejected", false)] {
-            let name = format!("apiserver_flowcontrol_{name}_requests_total");
-            declare(text, &name, "counter");
-            for ((level, schema, what), count) in &queues.counts {
-                if (*what == "dispatched") != is_dispatched {
-                    continue;
-                }
-                let mut labels = format!("priority_level={level:?},flow_schema={schema:?}");
-                if !is_dispatched {
-                    labels += &format!(",reason={what:?}");
-                }
-                sample(text, &name, &labels, count);
+        for ((level, schema, outcome), count) in &queues.counts {
+            let labels = Labels::new(&[("priority_level", level), ("flow_schema", schema)]);
+            if *outcome == "dispatched" {
+                all.counter("apiserver_flowcontrol_dispatched_requests_total", &labels, *count);
+            } else {
+                let labels = labels.with("reason", outcome);
+                all.counter("apiserver_flowcontrol_rejected_requests_total", &labels, *count);
             }
         }
     }
@@ -352,8 +345,9 @@ mod tests {
             format!("global-default,0,false,false,0,{running},{dispatched},2,1,1")
         );
         drop(held);
-        let mut text = String::new();
-        flow_controller.write_metrics(&mut text);
+        let mut all = super::Exposition::default();
+        flow_controller.write_metrics(&mut all);
+        let text = all.into_text();
         assert!(
             text.contains("current_executing_requests{priority_level=\"global-default\"} 0"),
             "{text}"

@@ -41,7 +41,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use support::Env;
-use support::prometheus::{declare, gauge, sample};
+use support::metrics::{Exposition, Labels};
 use tokio::sync::watch;
 
 /// How many searches of one party may run or wait. An undo asks for many resources at once.
@@ -185,19 +185,22 @@ impl History {
         self.env.clock.now().as_millisecond()
     }
 
-    pub(crate) fn metrics(&self) -> String {
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
         let figures = *self.figures.lock();
-        let mut text = gauge("trireme_history_size_bytes", figures.bytes);
-        text += &gauge("trireme_history_reach_seconds", figures.reach_ms / 1000);
-        for (name, value) in [
-            ("trireme_history_recorded_bytes_total", figures.recorded_bytes),
-            ("trireme_history_written_bytes_total", figures.written_bytes),
-            ("trireme_history_failures_total", figures.failures),
-        ] {
-            declare(&mut text, name, "counter");
-            sample(&mut text, name, "", value);
-        }
-        text
+        let none = Labels::default();
+        all.gauge("trireme_history_size_bytes", &none, figures.bytes);
+        all.gauge("trireme_history_reach_seconds", &none, figures.reach_ms / 1000);
+        all.counter(
+            "trireme_history_recorded_bytes_total",
+            &none,
+            figures.recorded_bytes,
+        );
+        all.counter(
+            "trireme_history_written_bytes_total",
+            &none,
+            figures.written_bytes,
+        );
+        all.counter("trireme_history_failures_total", &none, figures.failures);
     }
 }
 

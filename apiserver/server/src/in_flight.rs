@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use support::metrics::{Exposition, Labels};
 use tokio_util::sync::CancellationToken;
 
 /// The limit of unread response bytes for one user. It is enough for about a hundred large lists at once.
@@ -133,9 +134,9 @@ impl InFlight {
         });
     }
 
-    pub(crate) fn metrics(&self) -> String {
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
         let name = "trireme_apiserver_response_bytes_in_flight";
-        support::prometheus::gauge(name, self.total.load(Relaxed))
+        all.gauge(name, &Labels::default(), self.total.load(Relaxed));
     }
 }
 

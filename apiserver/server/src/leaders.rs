@@ -10,7 +10,7 @@ use kubeview::View;
 use kubeview::coordination_v1::Lease;
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use support::prometheus::{declare, describe, sample};
+use support::metrics::{Exposition, Labels};
 
 /// The components that elect a leader. Each uses the Lease `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
@@ -48,17 +48,13 @@ pub(crate) async fn check(state: &State, component: &str) -> Result<(), NotWorki
     check_lease(&lease.ok_or(NotWorking::NoLeader)?.value(), state.now())
 }
 
-/// The gauge `trireme_leader_working`, in Prometheus' text format.
-pub(crate) async fn metrics(state: &State) -> String {
+pub(crate) async fn write_metrics(state: &State, all: &mut Exposition) {
     const NAME: &str = "trireme_leader_working";
-    let mut text = String::new();
-    describe(&mut text, NAME, "Whether the component has a leader that works.");
-    declare(&mut text, NAME, "gauge");
+    all.describe(NAME, "Whether the component has a leader that works.");
     for component in COMPONENTS {
         let works = u8::from(check(state, component).await.is_ok());
-        sample(&mut text, NAME, &format!("component=\"{component}\""), works);
+        all.gauge(NAME, &Labels::new(&[("component", component)]), works);
     }
-    text
 }
 
 fn check_lease(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {

@@ -1,4 +1,4 @@
-//! Request counts and durations in the Prometheus text format, under upstream's names
+//! Request counts and durations, under upstream's names
 //! (`apiserver/pkg/endpoints/metrics/metrics.go`, Kubernetes 1.36).
 
 pub(crate) mod delays;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::prometheus::{Histogram, declare, gauge, sample};
+use support::metrics::{Exposition, Histogram, Labels, histogram};
 
 const BUCKETS: [f64; 23] = [
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0,
@@ -121,23 +121,17 @@ impl Label {
             self.verb, self.resource, self.subresource
         ))
     }
-}
 
-impl std::fmt::Display for Label {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            verb,
-            group,
-            version,
-            resource,
-            subresource,
-            scope,
-        } = self;
-        write!(
-            f,
-            "verb={verb:?},group={group:?},version={version:?},resource={resource:?},subresource={subresource:?},\
-             scope={scope:?},component=\"apiserver\""
-        )
+    fn labels(&self) -> Labels {
+        Labels::new(&[
+            ("verb", self.verb),
+            ("group", &self.group),
+            ("version", &self.version),
+            ("resource", &self.resource),
+            ("subresource", &self.subresource),
+            ("scope", self.scope),
+            ("component", "apiserver"),
+        ])
     }
 }
 
@@ -158,8 +152,8 @@ impl Series {
         Self {
             responses: BTreeMap::new(),
             terminations: BTreeMap::new(),
-            durations: Histogram::new(&BUCKETS),
-            sli_durations: Histogram::new(SLI_BUCKETS),
+            durations: histogram(&BUCKETS),
+            sli_durations: histogram(SLI_BUCKETS),
         }
     }
 
@@ -176,11 +170,11 @@ impl Series {
     }
 }
 
-struct Lifetimes(Mutex<Histogram>);
+struct Lifetimes(Histogram);
 
 impl Default for Lifetimes {
     fn default() -> Self {
-        Self(Mutex::new(Histogram::new(&LIFETIME_BUCKETS)))
+        Self(histogram(&LIFETIME_BUCKETS))
     }
 }
 
@@ -229,58 +223,48 @@ impl Metrics {
 
     /// Records the remaining lifetime of the client certificate of a request.
     pub(crate) fn observe_certificate(&self, left: SignedDuration) {
-        self.certificates.0.lock().observe(left.as_secs_f64());
+        self.certificates.0.observe(left.as_secs_f64());
     }
 
-    fn write_requests(&self, text: &mut String) {
-        type Counts = fn(&Series) -> &BTreeMap<u16, u64>;
-        type Durations = fn(&Series) -> &Histogram;
-        let counters: [(&str, Counts); 2] = [
-            ("apiserver_request_total", |series| &series.responses),
-            ("apiserver_request_terminations_total", |series| {
-                &series.terminations
-            }),
-        ];
-        let histograms: [(&str, Durations); 2] = [
-            ("apiserver_request_duration_seconds", |series| &series.durations),
-            ("apiserver_request_sli_duration_seconds", |series| {
-                &series.sli_durations
-            }),
-        ];
-        // Format a copy, because every request needs the lock.
+    pub(crate) fn write(&self, all: &mut Exposition) {
+        // Work on a copy, because every request needs the lock.
         let requests = self.requests.lock().clone();
-        for (name, counts) in counters {
-            declare(text, name, "counter");
-            for (label, series) in &requests {
-                for (code, count) in counts(series) {
-                    sample(text, name, &format!("{label},code=\"{code}\""), count);
+        for (label, series) in &requests {
+            let labels = label.labels();
+            for (name, counts) in [
+                ("apiserver_request_total", &series.responses),
+                ("apiserver_request_terminations_total", &series.terminations),
+            ] {
+                for (code, count) in counts {
+                    all.counter(name, &labels.with("code", &code.to_string()), *count);
                 }
             }
-        }
-        for (name, durations) in histograms {
-            declare(text, name, "histogram");
-            for (label, series) in requests.iter().filter(|(label, _)| label.verb != "WATCH") {
-                durations(series).write(text, name, &label.to_string());
+            if label.verb != "WATCH" {
+                all.histogram("apiserver_request_duration_seconds", &labels, &series.durations);
+                all.histogram(
+                    "apiserver_request_sli_duration_seconds",
+                    &labels,
+                    &series.sli_durations,
+                );
             }
         }
-    }
-
-    pub(crate) fn write(&self, text: &mut String) {
-        self.write_requests(text);
-        let name = "apiserver_client_certificate_expiration_seconds";
-        declare(text, name, "histogram");
-        self.certificates.0.lock().write(text, name, "");
+        let none = Labels::default();
+        all.histogram(
+            "apiserver_client_certificate_expiration_seconds",
+            &none,
+            &self.certificates.0,
+        );
         let now = |gauge: &Gauge| Arc::strong_count(&gauge.0) - 1;
-        let name = "apiserver_current_inflight_requests";
-        declare(text, name, "gauge");
-        sample(text, name, "request_kind=\"readOnly\"", now(&self.reading));
-        sample(text, name, "request_kind=\"mutating\"", now(&self.writing));
-        *text += &gauge("apiserver_longrunning_requests", now(&self.long_running));
+        for (kind, gauge) in [("readOnly", &self.reading), ("mutating", &self.writing)] {
+            let labels = Labels::new(&[("request_kind", kind)]);
+            all.gauge("apiserver_current_inflight_requests", &labels, now(gauge));
+        }
+        all.gauge("apiserver_longrunning_requests", &none, now(&self.long_running));
     }
 }
 
 /// Writes `kubernetes_build_info`, whose labels are the fields of the document at `/version`.
-pub(crate) fn write_build_info(text: &mut String, version: &Value) {
+pub(crate) fn write_build_info(all: &mut Exposition, version: &Value) {
     let labels = [
         ("build_date", "buildDate"),
         ("compiler", "compiler"),
@@ -291,17 +275,21 @@ pub(crate) fn write_build_info(text: &mut String, version: &Value) {
         ("minor", "minor"),
         ("platform", "platform"),
     ];
-    let labels =
-        labels.map(|(label, field)| format!("{label}={:?}", version[field].as_str().unwrap_or_default()));
-    declare(text, "kubernetes_build_info", "gauge");
-    sample(text, "kubernetes_build_info", &labels.join(","), 1);
+    let labels = labels.map(|(label, field)| (label, version[field].as_str().unwrap_or_default()));
+    all.gauge("kubernetes_build_info", &Labels::new(&labels), 1);
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Label, Metrics, delays};
+    use super::{Exposition, Label, Metrics, delays};
     use apiserver_core::{Registry, RequestInfo};
     use std::time::Duration;
+
+    fn text_of(metrics: &Metrics) -> String {
+        let mut all = Exposition::default();
+        metrics.write(&mut all);
+        all.into_text()
+    }
 
     #[tokio::test]
     async fn the_sli_leaves_out_queues_and_webhooks_and_a_timeout_counts_as_a_termination() {
@@ -318,8 +306,7 @@ mod tests {
         let metrics = Metrics::default();
         metrics.observe(&Label::default(), 504, seconds(10), delays);
         metrics.observe_certificate(jiff::SignedDuration::from_hours(25));
-        let mut text = String::new();
-        metrics.write(&mut text);
+        let text = text_of(&metrics);
         let value = |start: &str| {
             text.lines()
                 .find(|line| line.starts_with(start))?
@@ -360,8 +347,7 @@ mod tests {
         };
         metrics.observe(&deleted, 200, Duration::ZERO, delays::Delays::default());
         metrics.prune(&registry);
-        let mut text = String::new();
-        metrics.write(&mut text);
+        let text = text_of(&metrics);
         assert!(!text.contains("widgets"), "{text}");
         let labels = "verb=\"LIST\",group=\"apps\",version=\"v1\",resource=\"deployments\",subresource=\"\",\
                       scope=\"namespace\",component=\"apiserver\"";
@@ -375,8 +361,7 @@ mod tests {
             assert!(text.contains(&line), "{line} isn't in {text}");
         }
         drop(under_way);
-        let mut text = String::new();
-        metrics.write(&mut text);
+        let text = text_of(&metrics);
         assert!(text.contains("{request_kind=\"readOnly\"} 0"), "{text}");
     }
 }

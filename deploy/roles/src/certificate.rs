@@ -4,7 +4,7 @@
 
 use apiserver_server::CertificateExpiries;
 use std::time::Duration;
-use support::prometheus::{declare, describe, sample};
+use support::metrics::{Exposition, Labels};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -25,18 +25,19 @@ pub fn ends(pki: &Pki) -> CertificateExpiries {
 
 /// Returns `ends` in the Prometheus text format.
 pub fn metrics(ends: &CertificateExpiries) -> String {
-    let mut text = String::new();
-    describe(
-        &mut text,
+    let mut all = Exposition::default();
+    all.describe(
         EXPIRATION_METRIC,
         "When the certificate expires, in seconds since 1970.",
     );
-    declare(&mut text, EXPIRATION_METRIC, "gauge");
     for (name, end) in ends {
-        let labels = format!("certificate=\"{name}\"");
-        sample(&mut text, EXPIRATION_METRIC, &labels, end.as_second());
+        all.gauge(
+            EXPIRATION_METRIC,
+            &Labels::new(&[("certificate", name)]),
+            end.as_second(),
+        );
     }
-    text
+    all.into_text()
 }
 
 /// Keeps the result of [`ends`] up to date, until dropped.

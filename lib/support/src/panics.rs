@@ -8,7 +8,7 @@
 //!   keeps a process from looking healthy after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
-use crate::prometheus::{declare, describe, sample};
+use crate::metrics::{Exposition, Labels};
 use crate::tasks::BoxFuture;
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -108,13 +108,12 @@ impl<F: Future> Future for Contained<F> {
 /// The counter `trireme_panics_total` of this process, in Prometheus' text format.
 pub fn metrics() -> String {
     const NAME: &str = "trireme_panics_total";
-    let mut text = String::new();
-    describe(&mut text, NAME, "Panics that ended a unit of work.");
-    declare(&mut text, NAME, "counter");
+    let mut all = Exposition::default();
+    all.describe(NAME, "Panics that ended a unit of work.");
     for (unit, count) in COUNTS.lock().iter() {
-        sample(&mut text, NAME, &format!("unit=\"{unit}\""), count);
+        all.counter(NAME, &Labels::new(&[("unit", unit)]), *count);
     }
-    text
+    all.into_text()
 }
 
 /// Logs every panic, and ends the process if the panic is outside `contain` and its variants.

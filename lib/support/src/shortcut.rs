@@ -19,7 +19,7 @@ pub use body::Body;
 pub use grpc::GrpcChannel;
 
 use crate::Random;
-use crate::prometheus::{declare, describe, sample};
+use crate::metrics::{Exposition, Labels};
 use body::Piece;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version};
@@ -90,14 +90,13 @@ impl Shortcuts {
     /// The counter `trireme_shortcut_requests_total`, in Prometheus' text format.
     pub fn metrics(&self) -> String {
         const NAME: &str = "trireme_shortcut_requests_total";
-        let mut text = String::new();
-        describe(&mut text, NAME, "Requests between components of this process.");
-        declare(&mut text, NAME, "counter");
+        let mut all = Exposition::default();
+        all.describe(NAME, "Requests between components of this process.");
         for (server, count) in self.requests.lock().iter() {
-            let labels = format!("server=\"{server}\"");
-            sample(&mut text, NAME, &labels, count.load(Ordering::Relaxed));
+            let labels = Labels::new(&[("server", server)]);
+            all.counter(NAME, &labels, count.load(Ordering::Relaxed));
         }
-        text
+        all.into_text()
     }
 }
 

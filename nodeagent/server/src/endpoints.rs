@@ -4,7 +4,6 @@
 
 mod access;
 mod configuration;
-mod exposition;
 mod health;
 mod images;
 mod log_reader;

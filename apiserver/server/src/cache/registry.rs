@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
+use support::metrics::{Exposition, Labels};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -188,8 +189,12 @@ impl Caches {
         counts.values().sum()
     }
 
-    pub(crate) fn metrics(&self) -> String {
-        support::prometheus::gauge("trireme_apiserver_unreadable_objects", self.unreadable_count())
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
+        all.gauge(
+            "trireme_apiserver_unreadable_objects",
+            &Labels::default(),
+            self.unreadable_count(),
+        );
     }
 
     /// Waits until the initial list of `cache` is complete.

@@ -37,6 +37,7 @@ use jiff::Timestamp;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use support::metrics::Exposition;
 use support::{ExtraDescriptor, panics};
 use tokio::time::Instant;
 use trireme_telemetry::traces::Span;
@@ -513,31 +514,40 @@ impl HandlerChain {
             .prune(&self.state.configurations.names());
     }
 
+    /// Returns the text of `/metrics`.
+    async fn scrape(&self) -> String {
+        let state = &self.state;
+        let mut all = Exposition::default();
+        self.prune_metrics();
+        self.metrics.write(&mut all);
+        write_build_info(&mut all, &crate::discovery::version());
+        state.aggregation.availability.write_metrics(&mut all);
+        crate::leaders::write_metrics(state, &mut all).await;
+        self.flow_controller.write_metrics(&mut all);
+        state.webhooks.metrics.write(&mut all);
+        state.pod_security_counts.write(&mut all);
+        state.issuance_counts.write(&mut all);
+        state.caches.write_metrics(&mut all);
+        if let Some(budget) = &state.budget {
+            budget.write_metrics(&mut all);
+        }
+        self.in_flight.write_metrics(&mut all);
+        if let Some(history) = &self.history {
+            history.write_metrics(&mut all);
+        }
+        self.diagnosis.write_metrics(&mut all);
+        let mut text = all.into_text() + &panics::metrics();
+        text.extend(self.more_metrics.as_ref().map(|more| more()));
+        text
+    }
+
     async fn health_or_metrics(&self, info: &RequestInfo, query: &str) -> Option<Response> {
         if info.is_resource_request {
             return None;
         }
         match info.path.as_str() {
             "/metrics" => {
-                let mut text = String::new();
-                self.prune_metrics();
-                self.metrics.write(&mut text);
-                write_build_info(&mut text, &crate::discovery::version());
-                self.state.aggregation.availability.write_metrics(&mut text);
-                text.push_str(&crate::leaders::metrics(&self.state).await);
-                self.flow_controller.write_metrics(&mut text);
-                self.state.webhooks.metrics.render(&mut text);
-                self.state.pod_security_counts.write(&mut text);
-                self.state.issuance_counts.write(&mut text);
-                text.push_str(&self.state.caches.metrics());
-                if let Some(budget) = &self.state.budget {
-                    budget.write_metrics(&mut text);
-                }
-                text.push_str(&self.in_flight.metrics());
-                text.extend(self.history.as_ref().map(|history| history.metrics()));
-                text.push_str(&panics::metrics());
-                text.extend(self.more_metrics.as_ref().map(|more| more()));
-                self.diagnosis.write_metrics(&mut text);
+                let text = self.scrape().await;
                 let kind = "text/plain; version=0.0.4; charset=utf-8";
                 let mut response = bytes_response(StatusCode::OK, kind, text);
                 response.extensions_mut().insert(Compressible);

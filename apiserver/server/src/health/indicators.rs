@@ -1,15 +1,16 @@
 //! The results of health checks as metrics, for `/metrics/slis` (`component-base/metrics/prometheus/slis`).
 
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 
-/// The results by their labels, which name the check and the endpoint.
+/// The results by endpoint and check. There are only a few dozen, so a search is quicker than building a key.
 #[derive(Default)]
-pub(super) struct Indicators(Mutex<BTreeMap<String, Results>>);
+pub(super) struct Indicators(Mutex<Vec<Results>>);
 
 #[derive(Default)]
 struct Results {
+    check: String,
+    endpoint: String,
     last_passed: bool,
     successes: u64,
     errors: u64,
@@ -18,29 +19,36 @@ struct Results {
 impl Indicators {
     pub(super) fn record(&self, check: &str, endpoint: &str, passed: bool) {
         let mut all = self.0.lock();
-        let labels = format!("name={check:?},type={endpoint:?}");
-        let results = all.entry(labels).or_default();
+        let known = all
+            .iter_mut()
+            .find(|results| results.check == check && results.endpoint == endpoint);
+        let results = match known {
+            Some(results) => results,
+            None => all.push_mut(Results {
+                check: check.to_owned(),
+                endpoint: endpoint.to_owned(),
+                ..Results::default()
+            }),
+        };
         results.last_passed = passed;
         results.successes += u64::from(passed);
         results.errors += u64::from(!passed);
     }
 
     pub(super) fn render(&self) -> String {
-        let all = self.0.lock();
-        let mut text = String::new();
-        let name = "kubernetes_healthcheck";
-        declare(&mut text, name, "gauge");
-        for (labels, results) in all.iter() {
-            sample(&mut text, name, labels, u8::from(results.last_passed));
-        }
-        let name = "kubernetes_healthchecks_total";
-        declare(&mut text, name, "counter");
-        for (labels, results) in all.iter() {
+        let mut all = Exposition::default();
+        for results in self.0.lock().iter() {
+            let labels = Labels::new(&[("name", &results.check), ("type", &results.endpoint)]);
+            all.gauge("kubernetes_healthcheck", &labels, u8::from(results.last_passed));
             for (status, count) in [("success", results.successes), ("error", results.errors)] {
-                sample(&mut text, name, &format!("{labels},status={status:?}"), count);
+                all.counter(
+                    "kubernetes_healthchecks_total",
+                    &labels.with("status", status),
+                    count,
+                );
             }
         }
-        text
+        all.into_text()
     }
 }
 

@@ -3,7 +3,7 @@
 use apiserver_core::admission::PodSecurityFinding;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 
 pub(crate) struct PodSecurityCounts(Mutex<BTreeMap<PodSecurityFinding, u64>>);
 
@@ -23,15 +23,15 @@ impl PodSecurityCounts {
         }
     }
 
-    pub(crate) fn write(&self, text: &mut String) {
+    pub(crate) fn write(&self, all: &mut Exposition) {
         let counts = self.0.lock().clone();
-        let mut declared = "";
         for (finding, count) in counts {
-            let (name, labels) = finding.series();
-            if std::mem::replace(&mut declared, name) != name {
-                declare(text, name, "counter");
-            }
-            sample(text, name, &labels, count);
+            let (name, pairs) = finding.series();
+            let pairs: Vec<_> = pairs
+                .iter()
+                .map(|(name, value)| (*name, value.as_str()))
+                .collect();
+            all.counter(name, &Labels::new(&pairs), count);
         }
     }
 }

@@ -8,7 +8,7 @@ use kubeview::View;
 use kubeview::certificates_v1::CertificateSigningRequest;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 use x509_parser::pem::parse_x509_pem;
 
 /// The signers that have their own series.
@@ -71,13 +71,12 @@ impl IssuanceCounts {
         *requested += 1;
     }
 
-    pub(crate) fn write(&self, text: &mut String) {
-        let counts = self.0.lock();
-        for (i, which) in ["honored", "requested"].into_iter().enumerate() {
-            let name = format!("apiserver_certificates_registry_csr_{which}_duration_total");
-            declare(text, &name, "counter");
-            for (signer, numbers) in counts.iter() {
-                sample(text, &name, &format!("signerName={signer:?}"), numbers[i]);
+    pub(crate) fn write(&self, all: &mut Exposition) {
+        for (signer, counts) in self.0.lock().iter() {
+            let labels = Labels::new(&[("signerName", signer)]);
+            for (which, count) in ["honored", "requested"].into_iter().zip(counts) {
+                let name = format!("apiserver_certificates_registry_csr_{which}_duration_total");
+                all.counter(&name, &labels, *count);
             }
         }
     }

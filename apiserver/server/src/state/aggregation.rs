@@ -6,7 +6,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 use tokio::time::Instant;
 use trireme_tls::Identity;
 
@@ -117,23 +117,20 @@ impl Availability {
         }
     }
 
-    pub(crate) fn write_metrics(&self, text: &mut String) {
-        let known = self.0.lock();
-        let metric = "aggregator_unavailable_apiservice";
-        declare(text, metric, "gauge");
-        for (name, outages) in known.iter() {
-            sample(
-                text,
-                metric,
-                &format!("name={name:?}"),
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
+        for (name, outages) in self.0.lock().iter() {
+            let labels = Labels::new(&[("name", name)]);
+            all.gauge(
+                "aggregator_unavailable_apiservice",
+                &labels,
                 u8::from(outages.is_unavailable),
             );
-        }
-        let metric = "aggregator_unavailable_apiservice_total";
-        declare(text, metric, "counter");
-        for (name, outages) in known.iter() {
             for (reason, count) in &outages.counts {
-                sample(text, metric, &format!("name={name:?},reason={reason:?}"), count);
+                all.counter(
+                    "aggregator_unavailable_apiservice_total",
+                    &labels.with("reason", reason),
+                    *count,
+                );
             }
         }
     }
@@ -148,9 +145,9 @@ mod tests {
             for reason in checks {
                 availability.record([("v1.a".to_owned(), *reason)]);
             }
-            let mut text = String::new();
-            availability.write_metrics(&mut text);
-            text
+            let mut all = super::Exposition::default();
+            availability.write_metrics(&mut all);
+            all.into_text()
         };
         let down = Some("ServiceNotFound");
         let text = after(&[down, down, None, down]);

@@ -5,17 +5,45 @@ use crate::metrics::delays;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use support::prometheus::{Histogram, declare, sample};
+use support::metrics::{Exposition, Histogram, Labels, histogram};
 
 const BUCKETS: [f64; 6] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
 
 #[derive(Default)]
 pub(crate) struct Metrics {
-    counters: Mutex<BTreeMap<(&'static str, String), u64>>,
-    durations: Mutex<BTreeMap<String, Histogram>>,
+    calls: Mutex<BTreeMap<CallLabels, Calls>>,
+    /// The numbers of failed validations.
+    policies: Mutex<BTreeMap<PolicyLabels, u64>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct CallLabels {
+    webhook: String,
+    operation: String,
+    phase: Phase,
+    rejected: bool,
+}
+
+#[derive(Clone)]
+struct Calls {
+    by_code: BTreeMap<u16, Counts>,
+    durations: Histogram,
+}
+
+#[derive(Clone, Default)]
+struct Counts {
+    answered: u64,
+    failed: u64,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PolicyLabels {
+    action: String,
+    policy: String,
+    binding: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Admit,
     Validating,
@@ -49,83 +77,104 @@ impl Metrics {
             Phase::Admit => delays::mutating_webhook(call.took),
             Phase::Validating => delays::validating_webhook(call.took),
         }
-        let name = call.webhook;
-        let phase = call.phase.as_str();
-        let operation = call.operation;
-        let labels = format!("name={name:?},operation={operation:?},type={phase:?}");
-        let code = call.code;
-        let rejected = call.rejected;
-        self.count(
-            "apiserver_admission_webhook_request_total",
-            format!("{labels},code=\"{code}\",rejected=\"{rejected}\""),
-        );
-        if rejected {
-            let kind = if call.failed {
-                "calling_webhook_error"
-            } else {
-                "no_error"
-            };
-            self.count(
-                "apiserver_admission_webhook_rejection_count",
-                format!("{labels},error_type=\"{kind}\",rejection_code=\"{code}\""),
-            );
-        } else if call.failed {
-            self.count(
-                "apiserver_admission_webhook_fail_open_count",
-                format!("name={name:?},type={phase:?}"),
-            );
+        let labels = CallLabels {
+            webhook: call.webhook.to_owned(),
+            operation: call.operation.to_owned(),
+            phase: call.phase,
+            rejected: call.rejected,
+        };
+        let mut all = self.calls.lock();
+        let calls = all.entry(labels).or_insert_with(|| Calls {
+            by_code: BTreeMap::new(),
+            durations: histogram(&BUCKETS),
+        });
+        let counts = calls.by_code.entry(call.code).or_default();
+        if call.failed {
+            counts.failed += 1;
+        } else {
+            counts.answered += 1;
         }
-        let mut durations = self.durations.lock();
-        let histogram = durations
-            .entry(format!("{labels},rejected=\"{rejected}\""))
-            .or_insert_with(|| Histogram::new(&BUCKETS));
-        histogram.observe(call.took.as_secs_f64());
+        calls.durations.observe(call.took.as_secs_f64());
     }
 
     /// Counts a failed validation of a policy with its action: `deny`, `warn` or `audit`.
     pub(crate) fn policy(&self, policy: &str, binding: &str, action: &str) {
-        self.count(
-            "apiserver_validating_admission_policy_check_total",
-            format!("enforcement_action={action:?},policy={policy:?},policy_binding={binding:?}"),
-        );
+        let labels = PolicyLabels {
+            action: action.to_owned(),
+            policy: policy.to_owned(),
+            binding: binding.to_owned(),
+        };
+        *self.policies.lock().entry(labels).or_default() += 1;
     }
 
     /// Forgets the series of all webhooks and policy bindings but those with these names.
     pub(crate) fn prune(&self, names: &BTreeSet<String>) {
-        let exists = |labels: &str| {
-            let name = labels.split(',').find_map(|label| {
-                label
-                    .strip_prefix("name=")
-                    .or(label.strip_prefix("policy_binding="))
-            });
-            name.is_some_and(|name| names.contains(name.trim_matches('"')))
-        };
-        self.counters.lock().retain(|(_, labels), _| exists(labels));
-        self.durations.lock().retain(|labels, _| exists(labels));
+        self.calls
+            .lock()
+            .retain(|labels, _| names.contains(&labels.webhook));
+        self.policies
+            .lock()
+            .retain(|labels, _| names.contains(&labels.binding));
     }
 
-    fn count(&self, name: &'static str, labels: String) {
-        let mut counters = self.counters.lock();
-        *counters.entry((name, labels)).or_default() += 1;
-    }
-
-    /// Appends the metrics in the Prometheus text format.
-    pub(crate) fn render(&self, text: &mut String) {
-        let mut last = "";
-        for ((name, labels), count) in self.counters.lock().iter() {
-            if *name != last {
-                declare(text, name, "counter");
-                last = name;
+    pub(crate) fn write(&self, all: &mut Exposition) {
+        let calls = self.calls.lock().clone();
+        // This metric has no label for the operation, so several series add up.
+        let mut failed_open: BTreeMap<Labels, u64> = BTreeMap::new();
+        for (call, calls) in &calls {
+            calls.write(call, all);
+            let failed: u64 = calls.by_code.values().map(|counts| counts.failed).sum();
+            if !call.rejected && failed > 0 {
+                let labels = Labels::new(&[("name", &call.webhook), ("type", call.phase.as_str())]);
+                *failed_open.entry(labels).or_default() += failed;
             }
-            sample(text, name, labels, count);
         }
-        let durations = self.durations.lock();
+        for (labels, count) in failed_open {
+            all.counter("apiserver_admission_webhook_fail_open_count", &labels, count);
+        }
+        for (check, count) in self.policies.lock().iter() {
+            let labels = Labels::new(&[
+                ("enforcement_action", &check.action),
+                ("policy", &check.policy),
+                ("policy_binding", &check.binding),
+            ]);
+            all.counter(
+                "apiserver_validating_admission_policy_check_total",
+                &labels,
+                *count,
+            );
+        }
+    }
+}
+
+impl Calls {
+    fn write(&self, call: &CallLabels, all: &mut Exposition) {
+        let labels = Labels::new(&[
+            ("name", &call.webhook),
+            ("operation", &call.operation),
+            ("type", call.phase.as_str()),
+        ]);
+        let rejected = call.rejected.to_string();
         let name = "apiserver_admission_webhook_admission_duration_seconds";
-        if !durations.is_empty() {
-            declare(text, name, "histogram");
-        }
-        for (labels, histogram) in durations.iter() {
-            histogram.write(text, name, labels);
+        all.histogram(name, &labels.with("rejected", &rejected), &self.durations);
+        for (code, counts) in &self.by_code {
+            let code = code.to_string();
+            all.counter(
+                "apiserver_admission_webhook_request_total",
+                &labels.with("code", &code).with("rejected", &rejected),
+                counts.answered + counts.failed,
+            );
+            for (error_type, count) in [
+                ("no_error", counts.answered),
+                ("calling_webhook_error", counts.failed),
+            ] {
+                if call.rejected && count > 0 {
+                    let labels = labels
+                        .with("error_type", error_type)
+                        .with("rejection_code", &code);
+                    all.counter("apiserver_admission_webhook_rejection_count", &labels, count);
+                }
+            }
         }
     }
 }
@@ -160,8 +209,9 @@ mod tests {
         metrics.policy("p", "deleted", "deny");
         metrics.policy("p", "kept", "deny");
         metrics.prune(&["w", "kept"].map(str::to_owned).into());
-        let mut text = String::new();
-        metrics.render(&mut text);
+        let mut all = Exposition::default();
+        metrics.write(&mut all);
+        let text = all.into_text();
         assert!(text.contains("kept") && !text.contains("deleted"), "{text}");
         for line in [
             "apiserver_admission_webhook_rejection_count{name=\"w\",operation=\"CREATE\",type=\"admit\",error_type=\"no_error\",rejection_code=\"403\"} 1",

@@ -14,6 +14,16 @@ use test_harness::paths;
 const OF_PROMETHEUS: &str = "up";
 /// Served only while there is an alarm (`kvstore/server/src/metrics/snapshot.rs`).
 const OF_ALARMS: &str = "etcd_debugging_server_alarms";
+/// Served only once something has happened: a rejection, a backup, a diagnosis or a panic.
+const OCCASIONAL: [&str; 7] = [
+    "apiserver_flowcontrol_rejected_requests_total",
+    "trireme_backup_changes_shipped_timestamp_seconds",
+    "trireme_backup_interval_seconds",
+    "trireme_backup_last_success_timestamp_seconds",
+    "trireme_diagnosis_gaps",
+    "trireme_panics_total",
+    "trireme_problems",
+];
 
 /// The cluster must have several members of the store, a topology, and a node.
 pub fn every_named_metric_is_served(world: &World) {
@@ -22,7 +32,8 @@ pub fn every_named_metric_is_served(world: &World) {
 }
 
 fn our_own_files_name_served_metrics(world: &World) {
-    let served = served(world);
+    let mut served = served(world);
+    served.extend(OCCASIONAL.map(str::to_owned));
     let directory = Path::new(&paths::repository("deploy")).join("monitoring");
     let mut expressions = rules(&directory.join("alerts.yaml"));
     assert!(expressions.len() > 5, "{expressions:?}");
@@ -60,7 +71,7 @@ fn served(world: &World) -> BTreeSet<String> {
         texts.push(world.kubectl(&["get", "--raw", &format!("{node}{path}")]));
     }
     let name = |line: &str| {
-        // A counter that is still without a series has its type at least.
+        // The samples of a histogram have suffixes, so its own name is only in this line.
         let line = line.strip_prefix("# TYPE ").unwrap_or(line);
         let end = line.find([' ', '{']).unwrap_or(line.len());
         line[..end].to_owned()

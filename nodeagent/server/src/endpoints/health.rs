@@ -1,11 +1,11 @@
 //! Serves `/healthz`, and the results of its checks at `/metrics/slis`. The checks have the kubelet's names.
 
-use super::exposition::{Exposition, Labels};
 use super::response::{self, Response};
 use http::StatusCode;
 use nodeagent_server_pods::pod::PodManager;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use support::metrics::{Exposition, Labels};
 
 /// The results of each check, by its name.
 #[derive(Default)]
@@ -58,6 +58,6 @@ impl Health {
                 );
             }
         }
-        all.into_response()
+        response::metrics(all)
     }
 }

@@ -6,6 +6,7 @@ use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use serde::Serialize;
+use support::metrics::Exposition;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,6 +26,10 @@ fn with(status: StatusCode, content_type: &'static str, body: Body) -> Response 
 pub(super) fn text(status: StatusCode, text: impl Into<String>) -> Response {
     let body = Full::new(Bytes::from(text.into())).boxed();
     with(status, "text/plain; charset=utf-8", body)
+}
+
+pub(crate) fn metrics(all: Exposition) -> Response {
+    text(StatusCode::OK, all.into_text())
 }
 
 pub(super) fn not_found(what: impl std::fmt::Display) -> Response {

@@ -4,7 +4,7 @@ use super::response::{self, Response};
 use http::StatusCode;
 use nodeagent_server_host::config::NodeAgentConfig;
 use std::sync::atomic::Ordering;
-use support::prometheus::{declare, describe, sample};
+use support::metrics::{Exposition, Labels};
 
 const RECEIVED: &str = "trireme_simulated_node_received_bytes_total";
 
@@ -16,11 +16,10 @@ pub(super) fn handle(config: &NodeAgentConfig, path: &[&str]) -> Option<Response
         ["metrics"] => {
             let bytes = node.received.load(Ordering::Relaxed);
             let help = "Bytes that the node has received from API servers, including TLS and HTTP/2 framing.";
-            let mut text = String::new();
-            describe(&mut text, RECEIVED, help);
-            declare(&mut text, RECEIVED, "counter");
-            sample(&mut text, RECEIVED, "", bytes);
-            Some(response::text(StatusCode::OK, text))
+            let mut all = Exposition::default();
+            all.describe(RECEIVED, help);
+            all.counter(RECEIVED, &Labels::default(), bytes);
+            Some(response::metrics(all))
         }
         [
             "containerLogs" | "exec" | "attach" | "portForward" | "logs" | "images",

@@ -83,21 +83,18 @@ impl PodSecurityFinding {
         kinds.into_iter().flat_map(with_operations).collect()
     }
 
-    /// Returns the metric's name and the labels. In their order, the findings of one metric are adjacent.
-    pub fn series(self) -> (&'static str, String) {
+    /// Returns the metric's name and the labels.
+    pub fn series(self) -> (&'static str, Vec<(&'static str, String)>) {
         let About {
             operation,
             resource,
             subresource,
         } = self.about;
-        let about =
-            format!("request_operation={operation:?},resource={resource:?},subresource={subresource:?}");
-        match self.outcome {
-            Verdict::Exempt => ("pod_security_exemptions_total", about),
-            Verdict::Error { is_fatal } => (
-                "pod_security_errors_total",
-                format!("fatal=\"{is_fatal}\",{about}"),
-            ),
+        let (name, mut labels) = match self.outcome {
+            Verdict::Exempt => ("pod_security_exemptions_total", Vec::new()),
+            Verdict::Error { is_fatal } => {
+                ("pod_security_errors_total", vec![("fatal", is_fatal.to_string())])
+            }
             Verdict::Evaluated {
                 mode,
                 is_allowed,
@@ -111,12 +108,20 @@ impl PodSecurityFinding {
                     Some(minor) if minor > LATEST => "future".to_owned(),
                     Some(minor) => format!("v1.{minor}"),
                 };
-                let policy = format!("mode={mode:?},policy_level={level:?},policy_version={version:?}");
-                (
-                    "pod_security_evaluations_total",
-                    format!("decision={decision:?},{policy},{about}"),
-                )
+                let labels = vec![
+                    ("decision", decision.to_owned()),
+                    ("mode", mode.to_owned()),
+                    ("policy_level", level.to_owned()),
+                    ("policy_version", version),
+                ];
+                ("pod_security_evaluations_total", labels)
             }
-        }
+        };
+        labels.extend([
+            ("request_operation", operation.to_owned()),
+            ("resource", resource.to_owned()),
+            ("subresource", subresource.to_owned()),
+        ]);
+        (name, labels)
     }
 }

@@ -1,7 +1,6 @@
 //! Serves `/metrics` and `/metrics/probes`: the agent's own metrics, under the kubelet's names.
 
 use crate::endpoints::Endpoints;
-use crate::endpoints::exposition::{Exposition, Labels};
 use crate::endpoints::response::{self, Response};
 use crate::node::{Certificates, KUBELET_VERSION, Purpose};
 use futures::future::join_all;
@@ -11,6 +10,7 @@ use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_pods::pod::{PodView, mounted_volumes, volume_plugin};
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeMap;
+use support::metrics::{Exposition, Labels};
 
 pub(in crate::endpoints) async fn metrics(endpoints: &Endpoints) -> Response {
     let context = &endpoints.context;
@@ -162,5 +162,5 @@ pub(in crate::endpoints) fn probe_metrics(endpoints: &Endpoints) -> Response {
             all.counter("prober_probe_total", &labels, count);
         }
     }
-    all.into_response()
+    response::metrics(all)
 }

@@ -2,11 +2,11 @@
 
 use super::{RunningPod, running_pods, seconds};
 use crate::endpoints::Endpoints;
-use crate::endpoints::exposition::{Exposition, Labels};
-use crate::endpoints::response::Response;
+use crate::endpoints::response::{self, Response};
 use nodeagent_core::{LinuxResources, linux_resources};
 use nodeagent_server_host::host::{CgroupStatistics, DeviceIo, Traffic};
 use nodeagent_server_runtime::runtime::ContainerUsage;
+use support::metrics::{Exposition, Labels};
 
 pub(in crate::endpoints) async fn container_metrics(endpoints: &Endpoints) -> Response {
     let pods = match running_pods(endpoints).await {
@@ -50,7 +50,7 @@ pub(in crate::endpoints) async fn container_metrics(endpoints: &Endpoints) -> Re
             write_traffic(&mut all, &labels, "transmit", transmitted);
         }
     }
-    all.into_response()
+    response::metrics(all)
 }
 
 fn labels(

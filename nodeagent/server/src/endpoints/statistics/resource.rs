@@ -3,8 +3,8 @@
 
 use super::{running_pods, seconds};
 use crate::endpoints::Endpoints;
-use crate::endpoints::exposition::{Exposition, Labels};
-use crate::endpoints::response::Response;
+use crate::endpoints::response::{self, Response};
+use support::metrics::{Exposition, Labels};
 
 pub(in crate::endpoints) async fn resource_metrics(endpoints: &Endpoints) -> Response {
     let pods = match running_pods(endpoints).await {
@@ -54,5 +54,5 @@ pub(in crate::endpoints) async fn resource_metrics(endpoints: &Endpoints) -> Res
             }
         }
     }
-    all.into_response()
+    response::metrics(all)
 }

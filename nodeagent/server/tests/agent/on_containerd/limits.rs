@@ -60,7 +60,7 @@ async fn the_largest_grace_periods_and_log_parameters_work() {
     world.delete_pod(i64::MAX).await;
     let metrics = streams::get(NODE, "/metrics").await;
     assert!(
-        metrics.contains("# TYPE trireme_panics_total") && !metrics.contains("unit="),
+        metrics.contains("kubelet_running_pods") && !metrics.contains("trireme_panics_total"),
         "{metrics}"
     );
     world.cancel.cancel();
