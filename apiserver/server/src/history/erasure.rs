@@ -33,8 +33,15 @@ pub(super) struct Erasure {
 }
 
 impl Erasure {
-    pub(super) fn requested_by(write: &Replacement) -> Option<Self> {
-        (write.key == ERASURE.as_bytes()).then(|| serde_json::from_slice(&write.value).ok())?
+    /// Returns the erasure that `write` asks for, if any. A deletion of the key asks for none.
+    ///
+    /// # Errors
+    /// When the request can't be read. Somebody wants values gone then, and it is unknown which.
+    pub(super) fn requested_by(write: &Replacement) -> serde_json::Result<Option<Self>> {
+        if write.key != ERASURE.as_bytes() || write.value.is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_slice(&write.value).map(Some)
     }
 
     pub(super) fn covers(&self, record: &Record) -> bool {

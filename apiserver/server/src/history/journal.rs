@@ -138,11 +138,15 @@ impl Journal {
         let temporary = self.directory.join(REWRITTEN);
         for index in affected {
             let segment = &mut self.segments[index];
-            let mut options = OpenOptions::new();
-            let mut file = options
+            // Whatever has this name may be a link, so it is replaced and never opened.
+            if let Err(error) = std::fs::remove_file(&temporary)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(error.into());
+            }
+            let mut file = OpenOptions::new()
                 .write(true)
-                .create(true)
-                .truncate(true)
+                .create_new(true)
                 .mode(0o600)
                 .open(&temporary)?;
             let mut frames = Frames::open(segment)?;

@@ -40,6 +40,8 @@ enum Interruption {
     Rewind,
     #[error("failed to erase an object's past: {0}")]
     Erasure(HistoryError),
+    #[error("failed to read a request to erase an object's past: {0}")]
+    UnreadableErasure(serde_json::Error),
 }
 
 /// Whether the history has the plain values of the objects below a resource's key prefix. Its files aren't
@@ -69,7 +71,10 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
                 matches!(error.kind(), NotFound | QuotaExceeded | StorageFull)
             }
             Interruption::History(_) | Interruption::Correction => false,
-            Interruption::Clock | Interruption::Rewind | Interruption::Erasure(_) => true,
+            Interruption::Clock
+            | Interruption::Rewind
+            | Interruption::Erasure(_)
+            | Interruption::UnreadableErasure(_) => true,
         };
         if is_lost {
             tracing::warn!(%error, "failed to continue the history; it begins again");
@@ -151,7 +156,8 @@ async fn follow(
         if let Ok(writes) = tokio::time::timeout_at(flush_at, watch.next_replacements(store)).await {
             // An erasure is alone in its revision.
             for writes in writes?.chunk_by(|_, next| next.key != ERASURE.as_bytes()) {
-                if let Some(erasure) = writes.first().and_then(Erasure::requested_by) {
+                let request = writes.first().map_or(Ok(None), Erasure::requested_by);
+                if let Some(erasure) = request.map_err(Interruption::UnreadableErasure)? {
                     let history = Arc::clone(history);
                     let erased = blocking(move || history.erase_values(&erasure)).await;
                     erased.map_err(Interruption::Erasure)?;

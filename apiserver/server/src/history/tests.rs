@@ -1,3 +1,4 @@
+use super::erasure::Erasure;
 use super::journal::{Journal, erase};
 use super::{History, HistorySettings};
 use crate::turns::Lane;
@@ -177,6 +178,24 @@ fn the_history_of_another_store_is_dropped_and_other_files_stay() {
     erase(directory.path()).expect("erased");
     assert_eq!(std::fs::read_dir(directory.path()).expect("listed").count(), 1);
     assert!(other.exists());
+}
+
+#[test]
+fn an_erasure_writes_through_no_link() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut journal = open(directory.path(), 1);
+    write(&mut journal, 20, AMPLE);
+    let other = directory.path().join("other");
+    std::fs::write(&other, "kept").expect("written");
+    std::os::unix::fs::symlink(&other, directory.path().join("rewritten-0-0.history")).expect("linked");
+    let erasure = Erasure {
+        directory: PODS.to_owned(),
+        key: "0".to_owned(),
+        from: 0,
+    };
+    journal.erase_values(&erasure).expect("erased");
+    assert_eq!(std::fs::read(&other).expect("read"), b"kept");
+    assert_eq!(first_writes(&journal, 11, 9), ["0=x", "1=13", "2=14"]);
 }
 
 #[test]

@@ -256,6 +256,26 @@ async fn the_past_outlives_compaction_and_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_erasure_drops_the_history_and_a_deletion_of_its_key_does_not() {
+    const KEY: &str = "/registry/trireme/erasure";
+    const PASSWORD: &str = "Xq7#Zw2%Kj9!";
+    let mut cluster = Cluster::only_etcd().await;
+    let client = start(&mut cluster, EncryptionProviders::default()).await;
+    set(&client, "leaked", "alice", PASSWORD).await;
+    set(&client, "leaked", "alice", "moved").await;
+    let erasure = "/history?resource=configmaps&namespace=default&name=other";
+    assert_eq!(client.delete(erasure).await.0, 200);
+
+    cluster.etcd().etcdctl(&["del", KEY]);
+    recorded(&client, set(&client, "other", "alice", "1").await).await;
+    assert!(files_have(&cluster, "history", PASSWORD));
+
+    cluster.etcd().etcdctl(&["put", KEY, "not JSON"]);
+    recorded(&client, set(&client, "other", "alice", "2").await).await;
+    assert!(!files_have(&cluster, "history", PASSWORD));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_removes_one_objects_values_also_from_a_server_that_was_away() {
     const PASSWORD: &str = "Xq7#Zw2%Kj9!";
     let mut cluster = Cluster::only_etcd().await;
