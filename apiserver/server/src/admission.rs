@@ -25,7 +25,7 @@ use objects::prepare;
 use subject::Subject;
 
 pub(crate) use apiserver_core::admission::Operation;
-pub(crate) use connect::connect;
+pub(crate) use connect::{Mutations, connect};
 
 /// Runs mutating admission on an object that is created or updated.
 pub(crate) async fn mutate(

@@ -58,10 +58,10 @@ pub(crate) async fn proxy(
     warnings: &mut Vec<String>,
 ) -> Result<Response, ApiError> {
     let mutated = match connect {
-        Connect::Log => None,
+        Connect::Log => crate::admission::Mutations::default(),
         _ => crate::admission::connect(state, &info, &parts, &user, warnings).await?,
     };
-    let query = mutated.as_deref().or(parts.uri.query()).unwrap_or_default();
+    let query = mutated.query.as_deref().or(parts.uri.query()).unwrap_or_default();
     match connect {
         Connect::Stream => {
             // A WebSocket is opened with GET but has the effect of a POST, so it also needs the
@@ -91,10 +91,12 @@ pub(crate) async fn proxy(
             log::handle(state, target, Request::from_parts(parts, body)).await
         }
         Connect::Proxy => {
-            if let Some(redirect) = proxied::redirect(&parts, &info) {
+            if mutated.path.is_none()
+                && let Some(redirect) = proxied::redirect(&parts, &info)
+            {
                 return Ok(redirect);
             }
-            let target = proxied::target(state, &info, &parts).await?;
+            let target = proxied::target(state, &info, &parts, mutated.path).await?;
             page::handle(state, target, &info, Request::from_parts(parts, body)).await
         }
     }

@@ -4,7 +4,7 @@ use super::objects::prepare;
 use super::subject::Subject;
 use super::{Operation, hooks, mutate_sent};
 use crate::audit::Annotations;
-use crate::backend::query_escape;
+use crate::backend::{backend_path, query_escape};
 use crate::state::State;
 use crate::user::UserInfo;
 use crate::writer::Writer;
@@ -24,21 +24,31 @@ const PARAMETERS: [&str; 7] = [
     "ports",
 ];
 
-/// Runs policies and webhooks. Returns a new query if they have changed the options.
+/// What policies and webhooks have changed. `None` stands for the client's own value.
+#[derive(Default)]
+pub(crate) struct Mutations {
+    /// The query of a stream.
+    pub query: Option<String>,
+    /// The path that the backend of a proxy gets, in its normal and escaped form.
+    pub path: Option<String>,
+}
+
+/// Runs policies and webhooks. As upstream, the request then follows the options that they leave
+/// (`ConnectResource` in `apiserver/pkg/endpoints/handlers/rest.go`).
 pub(crate) async fn connect(
     state: &State,
     info: &RequestInfo,
     parts: &http::request::Parts,
     user: &UserInfo,
     warnings: &mut Vec<String>,
-) -> Result<Option<String>, ApiError> {
+) -> Result<Mutations, ApiError> {
     prepare(state).await?;
     if !state.configurations.may_mutate() && !state.configurations.may_validate() {
-        return Ok(None);
+        return Ok(Mutations::default());
     }
     let registry = state.registry();
     let Some(resource) = registry.lookup(&info.api_group, &info.api_version, &info.resource) else {
-        return Ok(None);
+        return Ok(Mutations::default());
     };
     let mut writer = Writer::loopback(state.now());
     writer.admitted = false;
@@ -48,15 +58,16 @@ pub(crate) async fn connect(
     let subresource = resource.subresource(&info.subresource);
     let kind = subresource.map_or_else(|| resource.gvk(), |subresource| subresource.kind.clone());
     let mut sent = options_of(&kind, parts.uri.query().unwrap_or_default());
-    if info.subresource == "proxy" {
+    let is_proxy = info.subresource == "proxy";
+    if is_proxy {
         let (_, path) = info.split_after_subresource();
         // Policies must see the path that the backend gets, or `/allowed/../other` would pass them.
         let path = if path.is_empty() {
             String::new()
         } else {
-            crate::backend::backend_path(path)
+            backend_path(path)
         };
-        sent["path"] = json!(percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
+        sent["path"] = unescaped(&path);
     }
     // An options object has no metadata, so the name and the namespace come from the request.
     let mut about = sent.clone();
@@ -64,16 +75,25 @@ pub(crate) async fn connect(
     let subject = Subject::new(state, resource, &writer, Operation::Connect, &about, None).await?;
     let mut options = sent.clone();
     let mut outcome = mutate_sent(state, &subject, &mut writer, &mut options).await;
-    if outcome.is_ok() && tree::text(&options, &["path"]) != tree::text(&sent, &["path"]) {
-        // The backend would get the path that the webhook meant to replace.
-        let why = "an admission webhook or policy has changed the proxied path, which isn't supported";
-        outcome = Err(ApiError::forbidden(&resource.group_resource(), &info.name, why));
+    let mut mutations = Mutations::default();
+    if !is_proxy {
+        mutations.query = (options != sent).then(|| query_of(&options));
+    } else if tree::text(&options, &["path"]) != tree::text(&sent, &["path"]) {
+        // The options hold the path without escapes, so a `%` in it stands for itself.
+        let path = backend_path(&tree::text(&options, &["path"]).replace('%', "%25"));
+        // The validating phase must see the normal form too.
+        options["path"] = unescaped(&path);
+        mutations.path = Some(path);
     }
     if outcome.is_ok() {
         outcome = hooks::validate(state, &subject, &mut writer, Some(&options)).await;
     }
     warnings.append(&mut writer.warnings);
-    outcome.map(|()| (options != sent).then(|| query_of(&options)))
+    outcome.map(|()| mutations)
+}
+
+fn unescaped(path: &str) -> Value {
+    json!(percent_encoding::percent_decode_str(path).decode_utf8_lossy())
 }
 
 /// Builds `PodExecOptions` or a similar object from the query.

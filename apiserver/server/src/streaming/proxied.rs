@@ -10,7 +10,13 @@ use http::request::Parts;
 use kubeview::View;
 use kubeview::core_v1::Pod;
 
-pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> Result<Target, ApiError> {
+/// `mutated_path` is the path that admission has put in the place of the requested one.
+pub(super) async fn target(
+    state: &State,
+    info: &RequestInfo,
+    parts: &Parts,
+    mutated_path: Option<String>,
+) -> Result<Target, ApiError> {
     // The name in the URL is `scheme:name:port`, `name:port` or `name`.
     let pieces: Vec<&str> = info.name.split(':').collect();
     let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", info.resource, info.name));
@@ -31,7 +37,7 @@ pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> 
     if scheme == "https" && backend.protocol == Protocol::Plain {
         backend.protocol = Protocol::Tls;
     }
-    let below = backend_path(info.split_after_subresource().1);
+    let below = mutated_path.unwrap_or_else(|| backend_path(info.split_after_subresource().1));
     Ok(Target {
         backend,
         path_and_query: match parts.uri.query() {

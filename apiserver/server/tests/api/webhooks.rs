@@ -1,6 +1,7 @@
 //! Admission webhooks against a server of the test's own.
 
-use crate::cluster::{ADMISSION, Client, Cluster, MAPS};
+use crate::cluster::{ADMISSION, Client, Cluster, MAPS, until};
+use crate::pods::with_running_pod;
 use crate::policies::deployment;
 use crate::webhook_server::{WebhookServer, patched};
 use http::Method;
@@ -285,6 +286,30 @@ async fn a_connection_to_a_pod_can_be_rejected() {
     assert_eq!(asked["object"], options);
     let (_, headers, _) = client.send(Method::POST, path, &[], String::new().into()).await;
     assert_eq!(headers["warning"], "299 - \"seen\"");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_follows_the_path_that_a_webhook_sets_and_validation_sees_that_path() {
+    let cluster = Cluster::start().await;
+    with_running_pod(&cluster).await;
+    let client = cluster.client();
+    let change = json!([{"op": "add", "path": "/path", "value": "/a/../100% new"}]);
+    let mutating = WebhookServer::start(&cluster, move |_| patched(&change)).await;
+    let validating = WebhookServer::start(&cluster, |_| json!({"allowed": true})).await;
+    for (kind, server) in [("mutating", &mutating), ("validating", &validating)] {
+        let hook = server.hook(kind, &["CONNECT"], &["nodes/proxy"], &Value::Null);
+        install(&client, kind, "proxy", vec![hook]).await;
+    }
+    let requested = "/api/v1/nodes/n1/proxy/old?x=1";
+    until("both webhooks are called", async || {
+        client.text(requested).await;
+        !mutating.seen().is_empty() && !validating.seen().is_empty()
+    })
+    .await;
+    // The agent of the test responds with the path that it got.
+    assert_eq!(client.text(requested).await.1, "/100%25%20new?x=1");
+    let validated = validating.seen().pop().expect("a call");
+    assert_eq!(validated["object"]["path"], "/100% new");
 }
 
 #[tokio::test(flavor = "multi_thread")]
