@@ -11,7 +11,7 @@ mod tests;
 mod tls;
 mod url;
 
-pub use proxy::{dial_https, exemption};
+pub use proxy::{dial_http, dial_https, exemption, http_target};
 pub use url::{InvalidUrl, Url};
 
 use futures::FutureExt as _;

@@ -107,9 +107,13 @@ impl Url {
 
     /// Returns `host:port`.
     pub fn address(&self) -> String {
+        self.address_or(if self.is_https { 443 } else { 80 })
+    }
+
+    pub(super) fn address_or(&self, default_port: u16) -> String {
         match self.port {
             Some(_) => self.authority(),
-            None => self.authority() + if self.is_https { ":443" } else { ":80" },
+            None => format!("{}:{default_port}", self.authority()),
         }
     }
 

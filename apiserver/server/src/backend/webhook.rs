@@ -153,6 +153,7 @@ async fn exchange(
         path,
         body,
         authorization: presented.authorization.clone(),
+        proxy_authorization: None,
     };
     let (response, connection) = post(&message, pool.idle(target), connect(state, target, presented)).await?;
     pool.give_back(target, connection);

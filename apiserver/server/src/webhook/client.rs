@@ -4,7 +4,7 @@ use super::Metrics;
 use super::connection::{Connection, Pool};
 use super::error::TransportError;
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, PROXY_AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use trireme_telemetry::traces;
@@ -26,6 +26,8 @@ pub(crate) struct Message<'a> {
     pub path: &'a str,
     pub body: &'a Bytes,
     pub authorization: Option<HeaderValue>,
+    /// For a plain request that goes through an HTTP proxy.
+    pub proxy_authorization: Option<HeaderValue>,
 }
 
 /// Sends the message over the `idle` connection, or over a new one from `connect` if there is none or the
@@ -58,6 +60,9 @@ async fn send(
         .header(USER_AGENT, "kube-apiserver-admission");
     if let Some(authorization) = &message.authorization {
         request = request.header(AUTHORIZATION, authorization);
+    }
+    if let Some(authorization) = &message.proxy_authorization {
+        request = request.header(PROXY_AUTHORIZATION, authorization);
     }
     let mut request = request.body(Full::new(message.body.clone()))?;
     traces::propagate(request.headers_mut());

@@ -185,9 +185,14 @@ impl ReviewServer {
     }
 
     async fn exchange(&self, body: &Bytes) -> Result<(StatusCode, Bytes), TransportError> {
+        let (target, proxy_authorization) = match self.security {
+            Some(_) => (self.path.clone(), None),
+            None => http_client::http_target(&*self.env.net, &self.host, &self.path),
+        };
         let message = Message {
             host: &self.host,
-            path: &self.path,
+            path: &target,
+            proxy_authorization,
             body,
             authorization: self.authorization.header().map_err(TransportError::Credentials)?,
         };
@@ -207,7 +212,7 @@ impl ReviewServer {
     async fn connect(&self) -> Result<Connection, TransportError> {
         let stream = match self.security {
             Some(_) => http_client::dial_https(&*self.env.net, &self.host).await,
-            None => self.env.net.connect(&self.host).await,
+            None => http_client::dial_http(&*self.env.net, &self.host).await,
         };
         let stream = stream.map_err(|error| TransportError::Dial {
             host: self.host.clone(),
