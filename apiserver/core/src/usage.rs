@@ -68,7 +68,7 @@ impl Reading {
 
     fn add(&mut self, line: &str) -> Option<()> {
         let name = line.split(['{', ' ']).next()?;
-        let (is_cpu, of_node) = match name {
+        let (is_cpu, is_node) = match name {
             "node_cpu_usage_seconds_total" => (true, true),
             "node_memory_working_set_bytes" => (false, true),
             "container_cpu_usage_seconds_total" => (true, false),
@@ -81,7 +81,7 @@ impl Reading {
             None => ("", line.strip_prefix(name)?),
         };
         let value = rest.split_whitespace().next()?.parse().ok()?;
-        if of_node {
+        if is_node {
             self.node.set(is_cpu, value);
             return Some(());
         }

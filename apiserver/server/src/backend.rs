@@ -84,7 +84,7 @@ impl Backend {
     pub(crate) fn for_node_port(node: &Value, port: i64) -> Result<Self, ApiError> {
         let status = Node::new(node).status();
         let addresses = status.addresses().as_slice();
-        let of_type = |wanted: &str| {
+        let address_with_type = |wanted: &str| {
             let found = status
                 .addresses()
                 .iter()
@@ -93,7 +93,7 @@ impl Backend {
         };
         let host = ["InternalIP", "InternalDNS", "Hostname", "ExternalIP"]
             .into_iter()
-            .find_map(of_type);
+            .find_map(address_with_type);
         let host = host.ok_or_else(|| {
             ApiError::internal(format!(
                 "no preferred addresses found; known addresses: {addresses:?}"

@@ -40,7 +40,7 @@ use tokio::time::{Instant, sleep};
 const MIN_METRICS_INTERVAL: Duration = Duration::from_secs(60);
 const METRICS_TTL: Duration = Duration::from_secs(600);
 /// How many diagnoses of one party may run or wait, and for how long they wait.
-const OF_PARTY: usize = 8;
+const MAX_PER_PARTY: usize = 8;
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBLEMS: &str = "trireme_problems";
 const GAPS: &str = "trireme_diagnosis_gaps";
@@ -71,7 +71,7 @@ impl Diagnosis {
     pub(crate) fn new(certificates: Option<watch::Receiver<CertificateExpiries>>) -> Self {
         Self {
             plane: plane::Plane::new(certificates),
-            turns: Turns::new(OF_PARTY),
+            turns: Turns::new(MAX_PER_PARTY),
             scraped: Notify::new(),
             counts: Mutex::default(),
         }
@@ -101,19 +101,19 @@ impl Diagnosis {
             (Lane::Operators, Subject::Cluster) => Lane::Cluster,
             (lane, _) => lane,
         };
-        let of_objects = async {
+        let object_checks = async {
             let turn = tokio::time::timeout(TURN_TIMEOUT, self.turns.take(lane, user)).await;
             let _turn = turn
                 .unwrap_or_default()
                 .ok_or_else(|| ApiError::too_many_requests("too many diagnoses are running", 5))?;
             Ok::<_, ApiError>(Survey::run(state, user, subject).await)
         };
-        let of_plane = self
+        let plane_checks = self
             .plane
             .check(state, user, matches!(subject, Subject::Objects { .. }));
-        let (of_objects, of_plane) = futures::future::join(of_objects, of_plane).await;
-        let (mut findings, mut gaps) = of_objects?;
-        let (more_findings, more_gaps) = of_plane?;
+        let (object_checks, plane_checks) = futures::future::join(object_checks, plane_checks).await;
+        let (mut findings, mut gaps) = object_checks?;
+        let (more_findings, more_gaps) = plane_checks?;
         more_findings
             .into_iter()
             .for_each(|finding| findings.add(finding));

@@ -42,24 +42,24 @@ enum Part {
 
 fn protection(resource: &Resource, object: &Value) -> Option<(Authors, Part)> {
     let place = || (tree::namespace(object), tree::name(object));
-    let of_administrators = |part| (Authors::Administrators, part);
+    let by_administrators = |part| (Authors::Administrators, part);
     Some(
         match (resource.gvr.group.as_str(), resource.gvr.resource.as_str()) {
             ("", "configmaps") => match place() {
                 ("kube-system", name) => (authors_of_config_map(name)?, Part::Whole),
-                ("kube-public", "cluster-info") => of_administrators(Part::Kubeconfig),
+                ("kube-public", "cluster-info") => by_administrators(Part::Kubeconfig),
                 _ => return None,
             },
             ("", "secrets") if place() == ("kube-system", "trireme-settings-files") => {
-                of_administrators(Part::Whole)
+                by_administrators(Part::Whole)
             }
             ("", "endpoints") | ("discovery.k8s.io", "endpointslices")
                 if place() == ("default", "kubernetes") =>
             {
-                of_administrators(Part::Whole)
+                by_administrators(Part::Whole)
             }
             ("", "namespaces") if tree::name(object) == built_in::NAMESPACE => {
-                of_administrators(Part::Annotations(&[built_in::ANNOTATION]))
+                by_administrators(Part::Annotations(&[built_in::ANNOTATION]))
             }
             ("", "nodes") => (Authors::Nodes, Part::Annotations(NODE_REPORTS)),
             _ => return None,

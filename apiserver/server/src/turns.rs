@@ -24,7 +24,7 @@ pub(crate) enum Lane {
 }
 
 pub(crate) struct Turns {
-    of_party: usize,
+    max_per_party: usize,
     lanes: [Arc<Semaphore>; 3],
     parties: Mutex<BTreeMap<(Lane, String), Arc<Semaphore>>>,
 }
@@ -39,10 +39,10 @@ impl Lane {
 }
 
 impl Turns {
-    /// `of_party` is how many requests of one party may run or wait.
-    pub(crate) fn new(of_party: usize) -> Self {
+    /// `max_per_party` is how many requests of one party may run or wait.
+    pub(crate) fn new(max_per_party: usize) -> Self {
         Self {
-            of_party,
+            max_per_party,
             lanes: [IN_LANE; 3].map(Semaphore::new).map(Arc::new),
             parties: Mutex::default(),
         }
@@ -56,7 +56,7 @@ impl Turns {
             let own = parties
                 .entry((lane, user.party().to_owned()))
                 .or_insert_with(|| Arc::new(Semaphore::new(1)));
-            (Arc::strong_count(own) <= self.of_party).then(|| Arc::clone(own))?
+            (Arc::strong_count(own) <= self.max_per_party).then(|| Arc::clone(own))?
         };
         let lane = Arc::clone(&self.lanes[lane as usize]);
         Some([own.acquire_owned().await.ok()?, lane.acquire_owned().await.ok()?])

@@ -45,7 +45,7 @@ pub(crate) fn resources() -> Vec<Resource> {
 }
 
 pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
-    let of_nodes = resource.gvr.resource == "nodes";
+    let is_for_nodes = resource.gvr.resource == "nodes";
     let registry = state.registry();
     let measured = registry.lookup("", "v1", &resource.gvr.resource);
     // Any other group belongs to an aggregated server whose APIService has just been deleted.
@@ -58,7 +58,7 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
         .iter()
         .filter_map(|entry| {
             Some((
-                if of_nodes {
+                if is_for_nodes {
                     entry.name.as_str()
                 } else {
                     entry.node()?
@@ -72,7 +72,7 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     let readings = permits::wait_for(kept, Box::pin(readings(state, nodes.into_iter()))).await?;
     let metrics = on_nodes.iter().filter_map(|(node, entry)| {
         let (last, before) = readings.get(*node)?;
-        if of_nodes {
+        if is_for_nodes {
             last.for_node(before, &entry.value())
         } else {
             last.for_pod(before, &entry.value())

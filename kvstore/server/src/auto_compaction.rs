@@ -185,7 +185,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_period_is_compacted_every_hour_after_the_first_period() {
-        let compacted = compactions(Duration::from_secs(3 * 3600), 60);
+        let compacted = compactions(Duration::from_hours(3), 60);
         assert_eq!(compacted, [(30, 1), (40, 91), (50, 191), (60, 291)]);
     }
 

@@ -374,6 +374,6 @@ mod tests {
     #[test]
     fn an_empty_folder_is_not_recovered() {
         let rejected = recover(&config(&MemoryDisk::new()), &Env::production(), |_| Vec::new());
-        assert!(matches!(rejected, Err(RecoveryError::Empty)), "{rejected:?}");
+        std::assert_matches!(rejected, Err(RecoveryError::Empty));
     }
 }

@@ -406,6 +406,6 @@ mod tests {
         let (client, mut proxy) = duplex(1024);
         proxy.write_all(b"HTTP/1.1 407 No\r\n\r\n").await.unwrap();
         let refused = tunnel(Box::new(client), "a.test:443", None).await;
-        assert!(matches!(refused, Err(HttpError::Status(_))));
+        std::assert_matches!(refused, Err(HttpError::Status(_)));
     }
 }

@@ -150,7 +150,7 @@ async fn the_responses_of_simple_servers_are_understood() {
     }
     for response in ["", "SSH-2.0\r\n", &OK[..OK.len() - 1]] {
         let (result, _) = exchange(url("/"), &[], &[response]).await;
-        assert!(matches!(result, Err(HttpError::Protocol(_))), "{response}");
+        std::assert_matches!(result, Err(HttpError::Protocol(_)), "{response}");
     }
 }
 
@@ -199,5 +199,5 @@ async fn a_document_is_not_fetched_without_tls() {
         http::HeaderMap::new(),
     )
     .await;
-    assert!(matches!(result, Err(HttpError::NotHttps(_))));
+    std::assert_matches!(result, Err(HttpError::NotHttps(_)));
 }

@@ -50,7 +50,7 @@ impl Rule {
         if self.is_for_resources() {
             return info.is_resource_request
                 && empty_or_any(&self.namespaces, |namespace| *namespace == info.namespace)
-                && empty_or_any(&self.resources, |of_group| of_group.matches(info));
+                && empty_or_any(&self.resources, |group| group.matches(info));
         }
         empty_or_any(&self.non_resource_urls, |pattern| {
             match pattern.strip_suffix('*') {

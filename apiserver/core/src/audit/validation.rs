@@ -62,13 +62,13 @@ fn check_url(field: String, url: &str) -> Result<(), PolicyError> {
     Ok(())
 }
 
-fn check_resources(field: String, of_group: &GroupResources) -> Result<(), PolicyError> {
-    if !matches!(of_group.group.as_str(), "" | "*")
-        && let Some(reason) = dns1123_subdomain(&of_group.group, false).first()
+fn check_resources(field: String, entry: &GroupResources) -> Result<(), PolicyError> {
+    if !matches!(entry.group.as_str(), "" | "*")
+        && let Some(reason) = dns1123_subdomain(&entry.group, false).first()
     {
         return invalid(format!("{field}.group"), reason);
     }
-    if of_group.resources.is_empty() && !of_group.resource_names.is_empty() {
+    if entry.resources.is_empty() && !entry.resource_names.is_empty() {
         return invalid(
             format!("{field}.resourceNames"),
             "using resourceNames requires at least one resource",

@@ -227,8 +227,8 @@ impl Batch {
     pub fn into_frame(self, after: i64) -> Vec<u8> {
         let mut blocks = Vec::new();
         let mut body = Vec::new();
-        for (directory, of_directory) in self.blocks {
-            for (index, values) in of_directory {
+        for (directory, directory_blocks) in self.blocks {
+            for (index, values) in directory_blocks {
                 blocks.push(Block {
                     directory: directory.clone(),
                     index_bytes: pack(&index.encode_to_vec(), &mut body),

@@ -130,14 +130,14 @@ pub(super) fn warning(context: &Context<'_>, object: &Value) -> Option<Finding> 
 pub(super) fn unobserved(context: &Context<'_>, object: &Value) -> Option<Finding> {
     let kind = Kind::from_object(object);
     let is_ours = template(object).is_some() && kind.group() != "batch";
-    let of_conditions = conditions(object)
+    let from_conditions = conditions(object)
         .iter()
         .map(Condition::observed_generation)
         .max()
         .filter(|seen| *seen > 0);
     let seen = object["status"]["observedGeneration"]
         .as_i64()
-        .or(of_conditions)
+        .or(from_conditions)
         .or(is_ours.then_some(0))?;
     let generation = metadata(object).generation();
     // These two don't record each generation that they have seen.

@@ -60,13 +60,13 @@ impl Authorizers {
 
     /// Returns what the authorizers that have rules allow the user in a namespace.
     pub(crate) fn rules_for(&self, rules: &Authorizer, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
-        let of_entry = |entry: &ChainEntry| match entry {
+        let for_entry = |entry: &ChainEntry| match entry {
             ChainEntry::Rbac => rules.rules_for(user, namespace),
             ChainEntry::Abac(policy) => policy.rules_for(user, namespace),
             ChainEntry::AlwaysAllow => vec![Rule::everything()],
             ChainEntry::Node | ChainEntry::AlwaysDeny | ChainEntry::Webhook(_) => Vec::new(),
         };
-        self.entries.iter().flat_map(of_entry).collect()
+        self.entries.iter().flat_map(for_entry).collect()
     }
 
     /// Runs the chain without calling webhooks. `webhook_results` are the results of the webhooks

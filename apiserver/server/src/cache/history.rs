@@ -108,11 +108,11 @@ impl History {
     /// Whether the history has all changes after `revision` that concern `filter`.
     /// So the watch of a quiet node resumes however much has happened on other nodes.
     pub(super) fn covers(&self, revision: i64, filter: &Filter) -> bool {
-        let of_node = |node: &String| {
+        let is_complete_for = |node: &String| {
             let dropped = self.dropped_by_node.get(&Topic::Node(node).id());
             revision >= self.seen_after && dropped.is_none_or(|dropped| *dropped <= revision)
         };
-        revision >= self.complete_after || filter.node.as_ref().is_some_and(of_node)
+        revision >= self.complete_after || filter.node.as_ref().is_some_and(is_complete_for)
     }
 
     /// Iterates over the events after `revision`. If `filter` names a node or a namespace, those

@@ -25,7 +25,7 @@ const MAX_NAMESPACE_WORK: usize = 10 * MAX_WORK;
 /// How many objects are reached from a subject.
 const MAX_RELATED: usize = 20_000;
 /// The kinds whose problems concern every namespace.
-const OF_CLUSTER: [Kind<'_>; 4] = [
+const CLUSTER_KINDS: [Kind<'_>; 4] = [
     kind::NODE,
     kind::API_SERVICE,
     kind::MUTATING_WEBHOOKS,
@@ -89,7 +89,7 @@ impl<'a> Survey<'a> {
     /// This and the following methods return `None` when a limit of the whole diagnosis is reached.
     async fn cover(&mut self, subject: &Subject) -> Option<()> {
         let is_of_cluster = |cached: &Cached| {
-            !cached.resource.custom && OF_CLUSTER.iter().any(|kind| kind.1 == cached.resource.kind)
+            !cached.resource.custom && CLUSTER_KINDS.iter().any(|kind| kind.1 == cached.resource.kind)
         };
         let (for_cluster, others): (Vec<_>, Vec<_>) = self.sight.all().into_iter().partition(is_of_cluster);
         if !matches!(subject, Subject::Objects { .. }) {

@@ -19,10 +19,10 @@ const CONTROLLERS: &str = "trireme:controllers";
 /// Builds the controllers' ClusterRole as the union of upstream's controller roles in `roles`.
 pub(super) fn controllers_role(roles: &[Value]) -> Value {
     let mut rules: Vec<Value> = Vec::new();
-    let of_controllers = roles
+    let controller_roles = roles
         .iter()
         .filter(|role| tree::name(role).starts_with(CONTROLLER_ROLES));
-    for rule in of_controllers.flat_map(|role| ClusterRole::new(role).rules().as_slice()) {
+    for rule in controller_roles.flat_map(|role| ClusterRole::new(role).rules().as_slice()) {
         if !rules.contains(rule) {
             rules.push(rule.clone());
         }

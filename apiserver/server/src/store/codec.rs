@@ -112,11 +112,11 @@ impl Codec {
     }
 
     fn writing(&self, key: &str) -> Option<&Key> {
-        let of_cluster = || self.cluster_keys.first().filter(|_| is_always_sealed(key));
-        let of_settings = of_cluster().filter(|_| key == SETTINGS_FILES);
-        of_settings
+        let cluster_key = || self.cluster_keys.first().filter(|_| is_always_sealed(key));
+        let settings_key = cluster_key().filter(|_| key == SETTINGS_FILES);
+        settings_key
             .or_else(|| self.configured_key(key))
-            .or_else(of_cluster)
+            .or_else(cluster_key)
     }
 
     pub(crate) fn is_encrypted(value: &[u8]) -> bool {

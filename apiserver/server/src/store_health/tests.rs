@@ -104,11 +104,11 @@ fn a_member_that_knows_its_leader_but_makes_no_progress_is_not_healthy() {
         "no sync"
     );
     assert_eq!(error(|alone| alone.status.leader = 0), "has no leader");
-    let of_another_store = error(|stranger| {
+    let stranger_error = error(|stranger| {
         stranger.has_read = false;
         stranger.status.header.as_mut().expect("a header").cluster_id = 7;
     });
-    assert_eq!(of_another_store, "this endpoint isn't a member of this store");
+    assert_eq!(stranger_error, "this endpoint isn't a member of this store");
 }
 
 #[test]

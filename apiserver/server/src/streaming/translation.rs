@@ -34,19 +34,23 @@ pub(super) async fn handle(
     translation: Translation,
     mut request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
-    let (of_client, of_node) = match translation {
+    let (client_protocol, node_protocol) = match translation {
         Translation::RemoteCommand(_) => (remote_command::V5, remote_command::SPDY_PROTOCOL),
         Translation::PortForward => (port_forward::TUNNELLED, port_forward::SPDY_PROTOCOL),
     };
     let key = match upgrade::requested(request.headers()) {
-        UpgradeRequest::WebSocket { key, protocols } if protocols.iter().any(|name| name == of_client) => key,
+        UpgradeRequest::WebSocket { key, protocols }
+            if protocols.iter().any(|name| name == client_protocol) =>
+        {
+            key
+        }
         _ => return forward(state, target, request).await,
     };
     let outgoing = Request::post(&target.path_and_query)
         .header(HOST, &target.backend.address)
         .header(CONNECTION, "Upgrade")
         .header(UPGRADE, upgrade::SPDY)
-        .header(upgrade::SPDY_PROTOCOL, of_node)
+        .header(upgrade::SPDY_PROTOCOL, node_protocol)
         .body(empty())
         .map_err(ApiError::internal)?;
     let response = send(target.backend.connect(state).await?, outgoing).await?;
@@ -60,7 +64,7 @@ pub(super) async fn handle(
         let serving = async {
             match translation {
                 Translation::RemoteCommand(streams) => {
-                    let subprotocol = Subprotocol::from_name(of_client);
+                    let subprotocol = Subprotocol::from_name(client_protocol);
                     remote_command::translate(socket, subprotocol, Ok(node), streams).await;
                 }
                 Translation::PortForward => relay(tunnel(socket), node).await,
@@ -68,5 +72,5 @@ pub(super) async fn handle(
         };
         cancel.run_until_cancelled(serving).await;
     };
-    Ok(upgrade::web_socket(&mut request, &key, of_client, serve))
+    Ok(upgrade::web_socket(&mut request, &key, client_protocol, serve))
 }

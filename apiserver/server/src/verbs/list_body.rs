@@ -306,7 +306,7 @@ impl Format {
         client: Option<&Client>,
     ) -> Option<impl Iterator<Item = Bytes> + use<>> {
         let kind = TypeMeta::new(head);
-        let of_list = Encoder::new(&GroupVersionKind::from_api_version(
+        let list_encoder = Encoder::new(&GroupVersionKind::from_api_version(
             kind.api_version(),
             kind.kind(),
         ))
@@ -340,8 +340,8 @@ impl Format {
                 give_way(client).await;
             }
         }
-        let head = of_list.message(&encode(head, Encoding::Json)).ok()?;
-        Some(list.into_chunks(&of_list, head))
+        let head = list_encoder.message(&encode(head, Encoding::Json)).ok()?;
+        Some(list.into_chunks(&list_encoder, head))
     }
 
     /// Writes an entry's row of a Table. Only the fields that the cells need are parsed.

@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 const LAST_BOOKMARK_MARGIN: Duration = Duration::from_secs(2);
 /// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would
 /// overflow the clock.
-const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 /// With the value `now`, this header asks for a bookmark as soon as the watch has sent every change that the
 /// store had made before the request. The response repeats the header if the bookmark's revision is at least
 /// the store's. That needs exact progress notifications.

@@ -42,13 +42,13 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
         ..cluster.client_to(0, None)
     };
     let watch = format!("{NODES}?watch=true");
-    let mut of_ann = ann.watch(&watch).await;
-    let mut of_browser = browser.watch(&watch).await;
-    let mut of_admin = cluster.client().watch(&watch).await;
+    let mut ann_watch = ann.watch(&watch).await;
+    let mut browser_watch = browser.watch(&watch).await;
+    let mut admin_watch = cluster.client().watch(&watch).await;
 
     let stored = revoking("ann");
     cluster.etcd().etcdctl(&["put", RevocationList::KEY, &stored]);
-    assert_eq!((of_ann.next().await, of_browser.next().await), (None, None));
+    assert_eq!((ann_watch.next().await, browser_watch.next().await), (None, None));
     let (code, status) = ann.get(NODES).await;
     assert_eq!(
         (code, status["message"].as_str()),
@@ -58,7 +58,7 @@ async fn a_revocation_ends_watches_and_console_tokens_on_all_servers_and_damage_
     let new = cluster.issue("ann", "system:masters", Usage::Client);
     let node = serde_json::json!({"metadata": {"name": "n"}});
     cluster.client_to(1, Some(&new)).create(NODES, node).await;
-    assert_eq!(of_admin.next_name().await.1, "n");
+    assert_eq!(admin_watch.next_name().await.1, "n");
 
     // A running server keeps its list, and a new one serves no certificate.
     cluster.etcd().etcdctl(&["put", RevocationList::KEY, "{}"]);

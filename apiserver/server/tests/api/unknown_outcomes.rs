@@ -144,7 +144,7 @@ async fn a_write_takes_effect_once_and_an_unknown_outcome_is_reported_as_unknown
     let put = broken.json(Method::PUT, path, &map);
     // The stored values differ only if the time in their managed fields does.
     let code = pair.lose(("mark-1", Lost::Request), put, wins).await;
-    assert!(matches!(code, 409 | 500), "{code}");
+    std::assert_matches!(code, 409 | 500);
 
     // A change that wasn't stored is repeated, also after a different one.
     let patch = json!({"data": {"n": "mark-2"}});

@@ -278,7 +278,7 @@ pub struct Entries<'a, S> {
     database: &'a Database<S>,
     start: Option<Location>,
     /// Whether the values are buckets.
-    of_buckets: bool,
+    holds_buckets: bool,
     /// The pages from the root to the current page, each with the index of its next element.
     path: Vec<(Page, usize)>,
     visited: Visited,
@@ -286,11 +286,11 @@ pub struct Entries<'a, S> {
 }
 
 impl<'a, S: Source> Entries<'a, S> {
-    fn new(database: &'a Database<S>, start: Location, of_buckets: bool) -> Self {
+    fn new(database: &'a Database<S>, start: Location, holds_buckets: bool) -> Self {
         Self {
             database,
             start: Some(start),
-            of_buckets,
+            holds_buckets,
             path: Vec::new(),
             visited: Visited(Vec::new()),
             last_key: None,
@@ -312,7 +312,7 @@ impl<'a, S: Source> Entries<'a, S> {
         let Element::Entry { bucket, key, value } = element else {
             return Err(damaged("found a branch element in place of a leaf element"));
         };
-        if bucket != self.of_buckets {
+        if bucket != self.holds_buckets {
             return Err(damaged("a bucket among entries, or an entry among buckets"));
         }
         if self.last_key.as_deref().is_some_and(|last| last >= key) {

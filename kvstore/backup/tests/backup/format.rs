@@ -84,10 +84,7 @@ fn a_flipped_byte_anywhere_breaks_the_checksum() {
     for at in (0..good.len()).step_by(step).chain(good.len() - 32..good.len()) {
         let mut bad = good.clone();
         bad[at] ^= 0x10;
-        assert!(
-            matches!(verify(&bad), Err(ChecksumError::Mismatch { .. })),
-            "byte {at}"
-        );
+        std::assert_matches!(verify(&bad), Err(ChecksumError::Mismatch { .. }), "byte {at}");
     }
 }
 

@@ -282,10 +282,10 @@ fn a_bump_raises_the_revision_and_compacts_everything_before() {
     let (again, imported) = restore(restored.file(), None).expect("imports");
     assert_eq!((imported.revision.0, imported.compacted.0), (1_004, 1_003));
     assert_eq!(again.records(Space::Live), restored.records(Space::Live));
-    assert!(matches!(
+    std::assert_matches!(
         restore(state.file(), Some(RevisionBump(u64::MAX))),
         Err(ImportError::Bump { .. })
-    ));
+    );
 }
 
 #[test]

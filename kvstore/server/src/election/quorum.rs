@@ -12,12 +12,12 @@ impl Voters<'_> {
     /// The greatest `v` such that `value` is at least `v` for a quorum of the voters; `None` if
     /// there are no voters.
     pub fn reached<T: Ord + Copy>(self, value: impl Fn(MemberId) -> T) -> Option<T> {
-        let of_set = |set: &BTreeSet<MemberId>| {
+        let reached_in = |set: &BTreeSet<MemberId>| {
             let mut values: Vec<T> = set.iter().map(|id| value(*id)).collect();
             values.sort_unstable();
             values.get(values.len().saturating_sub(1) / 2).copied()
         };
-        self.0.iter().map(of_set).min().flatten()
+        self.0.iter().map(reached_in).min().flatten()
     }
 
     pub fn is_quorum(self, agrees: impl Fn(MemberId) -> bool) -> bool {

@@ -266,15 +266,15 @@ fn metrics_count_what_was_done_on_this_member_only() {
             assert_eq!(types.get(*name).map(String::as_str), Some(*kind), "{name}");
         }
         let put = r#"grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
-        let of_put = |name: &str| format!("{name}{{{put}");
+        let put_series = |name: &str| format!("{name}{{{put}");
         let more = [
             ("etcd_mvcc_put_total".to_owned(), 2.0),
             ("etcd_debugging_mvcc_current_revision".to_owned(), 2.0),
             ("etcd_debugging_mvcc_keys_total".to_owned(), 1.0),
             ("etcd_debugging_mvcc_total_put_size_in_bytes".to_owned(), 2.0),
-            (of_put("grpc_server_started_total"), 2.0),
-            (of_put("grpc_server_msg_received_total"), 2.0),
-            (of_put("grpc_server_msg_sent_total"), 2.0),
+            (put_series("grpc_server_started_total"), 2.0),
+            (put_series("grpc_server_msg_received_total"), 2.0),
+            (put_series("grpc_server_msg_sent_total"), 2.0),
             (format!("grpc_server_handled_total{{grpc_code=\"OK\",{put}"), 2.0),
             (
                 "etcd_server_client_requests_total{client_api_version=\"unknown\",type=\"unary\"}".to_owned(),

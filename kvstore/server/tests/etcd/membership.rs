@@ -310,7 +310,7 @@ fn a_stopped_member_is_compared_with_one_that_has_no_quorum() {
         let known = vec![seats[1].peer.clone()];
         let answers = ask_members(config, &Env::production(), Some(own.cluster), known).await;
         let answer = |name| &answers.iter().find(|(member, _)| member.name == name).unwrap().1;
-        assert!(matches!(answer("ahead"), Answer::Holds(other) if other.log_end > own.log_end));
+        std::assert_matches!(answer("ahead"), Answer::Holds(other) if other.log_end > own.log_end);
         assert_eq!(*answer("lost"), Answer::Silent);
     });
 }

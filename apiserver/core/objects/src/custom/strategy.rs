@@ -31,14 +31,14 @@ impl CustomStrategy {
         if let Some(scale) = self.version.scale() {
             errors.extend(scale.validate(new, status_only));
         }
-        let mut of_embedded = embedded::validate(root, new, &FieldPath::default());
-        if let Some(old) = old.filter(|_| !of_embedded.is_empty()) {
+        let mut embedded_errors = embedded::validate(root, new, &FieldPath::default());
+        if let Some(old) = old.filter(|_| !embedded_errors.is_empty()) {
             // A stored object may have invalid metadata here, and may keep those errors.
             let known = embedded::validate(root, old, &FieldPath::default());
             let known = BTreeSet::from_iter(known.iter().map(FieldError::to_string));
-            of_embedded.retain(|error| !known.contains(&error.to_string()));
+            embedded_errors.retain(|error| !known.contains(&error.to_string()));
         }
-        errors.extend(of_embedded);
+        errors.extend(embedded_errors);
         let repeated = |object| lists::repeated_items(root, object, &FieldPath::default());
         // An object that already had duplicate items may keep them.
         if old.is_none_or(|old| repeated(old).is_empty()) {

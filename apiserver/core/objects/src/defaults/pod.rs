@@ -55,17 +55,17 @@ fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
     if given.limits().is_empty() && given.requests().is_empty() {
         return;
     }
-    let of_containers = |side, wanted: &dyn Fn(&str) -> bool| -> Vec<(String, Value)> {
+    let container_totals = |side, wanted: &dyn Fn(&str) -> bool| -> Vec<(String, Value)> {
         let all = SpecResources(spec.view()).for_containers(side).into_iter();
         let missing = all.filter(|(name, _)| wanted(name) && !given.requests().contains_key(name));
         missing
             .map(|(name, amount)| (name, amount.to_stable_string().into()))
             .collect()
     };
-    let limits = of_containers(Side::Limits, &|name| {
+    let limits = container_totals(Side::Limits, &|name| {
         is_huge_page(name) && !given.limits().contains_key(name)
     });
-    let requests = of_containers(Side::Requests, &|name| matches!(name, "cpu" | "memory"));
+    let requests = container_totals(Side::Requests, &|name| matches!(name, "cpu" | "memory"));
     let mut resources = spec.resources();
     if !limits.is_empty() {
         resources.map_mut(ResourceRequirements::LIMITS).extend(limits);

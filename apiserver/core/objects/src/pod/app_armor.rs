@@ -17,8 +17,8 @@ pub fn deciding_annotation<'a>(pod: PodTemplateSpec<'a>, container: Container<'_
         return None;
     }
     let annotation = annotations.get(&[ANNOTATION, container.name()].concat())?;
-    let of_pod = pod.spec().security_context().app_armor_profile().raw();
-    (of_pod.is_none() || of_pod != profile(annotation).as_ref()).then_some(annotation)
+    let pod_profile = pod.spec().security_context().app_armor_profile().raw();
+    (pod_profile.is_none() || pod_profile != profile(annotation).as_ref()).then_some(annotation)
 }
 
 /// Converts an annotation to an `appArmorProfile`, if that would be valid.

@@ -20,8 +20,8 @@ static STEPS: LazyLock<BTreeMap<String, BTreeMap<&str, Vec<Step>>>> = LazyLock::
                 .schema(id)
                 .object()
                 .map(|object| steps(object, &mut Vec::new()));
-            let of_version = all.entry(kind.api_version()).or_default();
-            of_version.insert(kind.kind.as_str(), steps.unwrap_or_default());
+            let kinds_in_version = all.entry(kind.api_version()).or_default();
+            kinds_in_version.insert(kind.kind.as_str(), steps.unwrap_or_default());
         }
     }
     all

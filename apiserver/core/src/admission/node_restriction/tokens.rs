@@ -76,8 +76,8 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
 fn is_needed(write: &Write<'_>, pod: &Value, audience: &str, missing: &mut Vec<String>) -> bool {
     let references = pod::references(pod);
     let named = |kind: Kind| {
-        let of_kind = references.iter().filter(move |reference| reference.kind == kind);
-        of_kind.map(|reference| &*reference.name)
+        let matching = references.iter().filter(move |reference| reference.kind == kind);
+        matching.map(|reference| &*reference.name)
     };
     if named(Kind::Token).any(|projected| projected == audience) {
         return true;

@@ -112,12 +112,12 @@ pub(super) fn violations(pod: PodTemplateSpec<'_>, policy: Policy) -> Vec<Violat
         minor: policy.minor.unwrap_or(LATEST),
         level: policy.level,
     };
-    let of_level = |least: Level, checks: &'static [Check]| {
+    let checks_from = |least: Level, checks: &'static [Check]| {
         let applies = policy.level >= least;
         checks.iter().take(if applies { checks.len() } else { 0 })
     };
-    of_level(Level::Baseline, BASELINE)
-        .chain(of_level(Level::Restricted, RESTRICTED))
+    checks_from(Level::Baseline, BASELINE)
+        .chain(checks_from(Level::Restricted, RESTRICTED))
         .filter_map(|check| check(&subject))
         .collect()
 }
@@ -190,8 +190,8 @@ fn app_armor(subject: &Subject<'_>) -> Option<Violation> {
         })
         .map(|(key, value)| format!("{key}=\"{value}\""))
         .collect();
-    let of_annotations = (!annotations.is_empty()).then(|| plural("annotation", annotations.len()));
-    let setters: Vec<String> = setters.into_iter().chain(of_annotations).collect();
+    let annotation_setter = (!annotations.is_empty()).then(|| plural("annotation", annotations.len()));
+    let setters: Vec<String> = setters.into_iter().chain(annotation_setter).collect();
     if setters.is_empty() {
         return None;
     }
@@ -404,11 +404,11 @@ fn seccomp_baseline(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn seccomp_annotations(subject: &Subject<'_>) -> Option<Violation> {
-    let of_containers = subject.spec.all_containers().map(|container| {
+    let container_keys = subject.spec.all_containers().map(|container| {
         let name = container.name();
         format!("{SECCOMP_CONTAINER_ANNOTATION}{name}")
     });
-    let keys = std::iter::once(SECCOMP_ANNOTATION.to_owned()).chain(of_containers);
+    let keys = std::iter::once(SECCOMP_ANNOTATION.to_owned()).chain(container_keys);
     let bad: BTreeSet<String> = keys
         .filter_map(|key| {
             let value = subject.annotations.get(&key)?;

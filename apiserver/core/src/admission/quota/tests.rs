@@ -109,7 +109,7 @@ fn every_scope_tells_whom_it_counts() {
     urgent["spec"]["affinity"] = json!({"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [
         {"weight": 1, "podAffinityTerm": {"namespaceSelector": {}}}]}});
     let plain = pod(json!({}));
-    for (scope, of_urgent) in [
+    for (scope, counts_urgent) in [
         ("Terminating", true),
         ("NotTerminating", false),
         ("BestEffort", false),
@@ -120,14 +120,14 @@ fn every_scope_tells_whom_it_counts() {
         let mut quota = quota(&json!({"pods": "9"}), &json!({"pods": "0"}));
         quota["spec"] = json!({"scopes": [scope]});
         let counts = |pod| charged(PODS, &quota, pod, None).expect("allowed").is_some();
-        let of_plain = matches!(scope, "NotTerminating" | "BestEffort");
+        let counts_plain = matches!(scope, "NotTerminating" | "BestEffort");
         assert_eq!(
             (counts(&urgent), counts(&plain)),
-            (of_urgent, of_plain),
+            (counts_urgent, counts_plain),
             "{scope}"
         );
     }
-    for (operator, values, of_urgent, of_plain) in [
+    for (operator, values, counts_urgent, counts_plain) in [
         ("In", json!(["high", "low"]), true, false),
         ("In", json!(["low"]), false, false),
         ("NotIn", json!(["high"]), false, true),
@@ -140,7 +140,7 @@ fn every_scope_tells_whom_it_counts() {
         let counts = |pod| charged(PODS, &quota, pod, None).expect("allowed").is_some();
         assert_eq!(
             (counts(&urgent), counts(&plain)),
-            (of_urgent, of_plain),
+            (counts_urgent, counts_plain),
             "{operator}"
         );
     }

@@ -191,7 +191,7 @@ fn a_patch_that_is_no_list_of_operations_is_a_failed_call() {
         assert_eq!(decoded(empty), Ok(None));
     }
     for wrong in ["{}", "[1]", "[{"] {
-        assert!(matches!(decoded(wrong), Err(Failure::Call(_))), "{wrong}");
+        std::assert_matches!(decoded(wrong), Err(Failure::Call(_)), "{wrong}");
     }
 }
 

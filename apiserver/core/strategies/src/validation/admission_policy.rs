@@ -32,12 +32,12 @@ pub(super) fn validating(object: &Value) -> ErrorList {
         errors.push(FieldError::required(&path.child("validations"), why));
         errors.push(FieldError::required(&path.child("auditAnnotations"), why));
     }
-    let of_messages = env
+    let message_env = env
         .clone()
         .without("authorizer")
         .without("authorizer.requestResource");
     for (item, path) in check::items(spec.validations(), &path.child("validations")) {
-        errors.extend(validation(item, &env, &of_messages, &path));
+        errors.extend(validation(item, &env, &message_env, &path));
     }
     let path = path.child("auditAnnotations");
     if annotations.len() > MAX_ANNOTATIONS {
@@ -268,7 +268,7 @@ fn expression<'a, V: View<'a>>(
     Some(FieldError::invalid(&path, text, why))
 }
 
-fn validation(validation: Validation<'_>, env: &Env, of_messages: &Env, path: &FieldPath) -> ErrorList {
+fn validation(validation: Validation<'_>, env: &Env, message_env: &Env, path: &FieldPath) -> ErrorList {
     let mut errors = Vec::from_iter(expression(
         validation,
         Validation::EXPRESSION,
@@ -285,7 +285,7 @@ fn validation(validation: Validation<'_>, env: &Env, of_messages: &Env, path: &F
             "must be non-empty if specified",
         ));
     } else if !text.is_empty() {
-        errors.extend(expression(validation, field, of_messages, &[Type::String], path));
+        errors.extend(expression(validation, field, message_env, &[Type::String], path));
     }
     let message = validation.message();
     let at = path.child("message");

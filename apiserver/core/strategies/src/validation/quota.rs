@@ -97,15 +97,15 @@ const SCOPES: [&str; 7] = [
 /// Whether a quota with `scope` may limit `resource`. `BestEffort` allows only `pods`,
 /// `VolumeAttributesClass` allows PVC resources, and the other scopes allow pod resources.
 fn scope_fits(scope: &str, resource: &str) -> bool {
-    let of_claims = matches!(resource, "persistentvolumeclaims" | "requests.storage");
-    let of_pods = matches!(
+    let is_claim_resource = matches!(resource, "persistentvolumeclaims" | "requests.storage");
+    let is_pod_resource = matches!(
         resource,
         "pods" | "cpu" | "memory" | "requests.cpu" | "requests.memory" | "limits.cpu" | "limits.memory"
     );
     match scope {
         "BestEffort" => resource == "pods",
-        "VolumeAttributesClass" => of_claims,
-        _ => of_pods,
+        "VolumeAttributesClass" => is_claim_resource,
+        _ => is_pod_resource,
     }
 }
 

@@ -74,11 +74,11 @@ fn pods_of_one_template_share_labels_field_sets_and_most_of_their_specs() {
         entry
     });
     assert!(Arc::ptr_eq(&a.labels, &b.labels));
-    let mut of_a = Vec::new();
+    let mut a_pieces = Vec::new();
     let mut own = 0;
-    a.write(Form::default(), 7, |piece| of_a.push(piece.as_ptr()));
+    a.write(Form::default(), 7, |piece| a_pieces.push(piece.as_ptr()));
     b.write(Form::default(), 7, |piece| {
-        if !of_a.contains(&piece.as_ptr()) {
+        if !a_pieces.contains(&piece.as_ptr()) {
             own += piece.len();
         }
     });

@@ -54,7 +54,7 @@ async fn a_reader_does_not_wait_for_a_cache_that_is_stopped() {
     let cache = filled();
     let waiting = cache.wait_until(11, Duration::from_secs(60));
     let (waited, ()) = tokio::join!(biased; waiting, async { cache.close() });
-    assert!(matches!(waited, Err(CacheError::NotReady)), "{waited:?}");
+    std::assert_matches!(waited, Err(CacheError::NotReady));
 }
 
 #[tokio::test]
@@ -150,14 +150,14 @@ async fn pages_show_the_state_of_their_first_page() {
         }
         assert_eq!(seen, *state, "revision {at}");
     }
-    assert!(matches!(
+    std::assert_matches!(
         cache.page(&Filter::default(), "", 7, 9),
         Err(CacheError::TooOld { .. })
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         cache.page(&Filter::default(), "", 7, 999),
         Err(CacheError::Behind { .. })
-    ));
+    );
 }
 
 /// Waits for revision 11 while a store member responds to each progress request at once. The member stays at
@@ -362,10 +362,10 @@ async fn lists_of_many_objects_are_exact_and_visit_only_their_node() {
             );
         }
     }
-    let of_node = model.iter().filter(|(_, node)| *node == "n3");
-    let of_node: Vec<_> = of_node.map(|(key, _)| key.clone()).collect();
-    assert_eq!(keys(&cache.list(&on_node("n3", &visits)).0), of_node);
-    assert_eq!(visits.load(Relaxed), of_node.len());
+    let node_keys = model.iter().filter(|(_, node)| *node == "n3");
+    let node_keys: Vec<_> = node_keys.map(|(key, _)| key.clone()).collect();
+    assert_eq!(keys(&cache.list(&on_node("n3", &visits)).0), node_keys);
+    assert_eq!(visits.load(Relaxed), node_keys.len());
 }
 
 #[tokio::test(start_paused = true)]

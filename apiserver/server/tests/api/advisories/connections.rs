@@ -121,7 +121,7 @@ async fn a_client_that_never_begins_its_handshake_is_disconnected() {
         Some(server_tls()),
     );
     let end = timeout(DEADLINE, client.read_to_end(&mut Vec::new())).await;
-    assert!(matches!(end, Ok(Ok(0))), "{end:?}");
+    std::assert_matches!(end, Ok(Ok(0)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -132,8 +132,8 @@ fn signs_of_life_to_other_members_are_measured() {
             until(name, async || {
                 for at in &survivors {
                     let text = get(at, "/metrics").await.body;
-                    let of_name = text.lines().filter(|line| line.starts_with(name));
-                    let values = of_name.filter_map(|line| line.rsplit_once(' ')?.1.parse().ok());
+                    let samples = text.lines().filter(|line| line.starts_with(name));
+                    let values = samples.filter_map(|line| line.rsplit_once(' ')?.1.parse().ok());
                     if wanted(&values.collect::<Vec<f64>>()) {
                         return Some(());
                     }

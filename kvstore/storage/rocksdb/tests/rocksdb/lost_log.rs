@@ -45,7 +45,7 @@ fn write(root: &Path) -> Vec<PathBuf> {
 }
 
 fn assert_lost(root: &Path) {
-    assert!(matches!(open(root), Err(StorageError::LostLog { .. })));
+    std::assert_matches!(open(root), Err(StorageError::LostLog { .. }));
 }
 
 fn assert_whole(root: &Path) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use apiserver_objects_core::pod::{MIRROR, app_armor, qos_class};
+use apiserver_objects_core::pod::{app_armor, qos_class};
 use jsontree::{Value, json};
 use kubeview::core_v1::{
     Container, Pod, PodAffinity, PodAffinityTerm, PodCondition, PodSpec, PodStatus, PodTemplateSpec,

@@ -201,13 +201,13 @@ const RESOURCES: [&str; 6] = [
 /// Checks a reference to a request or limit of a container. In volumes, the container must be named.
 pub(super) fn resource_reference(
     reference: ResourceFieldSelector<'_>,
-    of_volume: bool,
+    is_in_volume: bool,
     path: &FieldPath,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
     let name = reference.resource();
     let huge_pages = name.starts_with("requests.hugepages-") || name.starts_with("limits.hugepages-");
-    if of_volume && reference.container_name().is_empty() {
+    if is_in_volume && reference.container_name().is_empty() {
         errors.push(FieldError::required(&path.child("containerName"), ""));
     } else if name.is_empty() {
         errors.push(FieldError::required(&path.child("resource"), ""));

@@ -106,18 +106,19 @@ fn set_fields<'a, V: View<'a>>(holder: V, fields: &[Field<V>], path: &FieldPath)
 fn host_processes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let own = |container: Container<'_>| container.security_context().windows_options().host_process();
-    let of_pod = spec.security_context().windows_options().host_process();
-    if let Some(of_pod) = of_pod {
+    let pod_setting = spec.security_context().windows_options().host_process();
+    if let Some(pod_setting) = pod_setting {
         for (container, path) in all_containers(spec, path) {
-            if own(container) == Some(!of_pod) {
-                let why =
-                    format!("pod hostProcess value must be identical if both are specified, was {of_pod}");
+            if own(container) == Some(!pod_setting) {
+                let why = format!(
+                    "pod hostProcess value must be identical if both are specified, was {pod_setting}"
+                );
                 let path = path.child("securityContext.windowsOptions.hostProcess");
-                errors.push(FieldError::invalid(&path, !of_pod, why));
+                errors.push(FieldError::invalid(&path, !pod_setting, why));
             }
         }
     }
-    let is_host_process = |container: Container<'_>| own(container).or(of_pod) == Some(true);
+    let is_host_process = |container: Container<'_>| own(container).or(pod_setting) == Some(true);
     if !spec.all_containers().any(is_host_process) {
         return errors;
     }

@@ -139,9 +139,14 @@ pub(super) fn match_annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> E
         let why = format!("{kind} {what} in annotation and field must match");
         errors.push(FieldError::forbidden(&path.child(field), why));
     };
-    let of_pod = spec.security_context();
+    let pod_context = spec.security_context();
     let seccomp = "securityContext.seccompProfile";
-    compare("seccomp", SECCOMP, of_pod.seccomp_profile(), path.child(seccomp));
+    compare(
+        "seccomp",
+        SECCOMP,
+        pod_context.seccomp_profile(),
+        path.child(seccomp),
+    );
     for (container, path) in all_containers(spec, path) {
         let name = container.name();
         let context = container.security_context();
@@ -151,7 +156,7 @@ pub(super) fn match_annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> E
             let profile = context
                 .app_armor_profile()
                 .present()
-                .unwrap_or(of_pod.app_armor_profile());
+                .unwrap_or(pod_context.app_armor_profile());
             let path = path.child("securityContext.appArmorProfile");
             compare("apparmor", &[APP_ARMOR, name].concat(), profile.cast(), path);
         }

@@ -55,28 +55,31 @@ pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         pod_level_name,
     ));
     for (name, total) in SpecResources(spec).for_containers(Side::Requests) {
-        if let Some(of_pod) = amount(resources.requests(), &name).filter(|of_pod| total > *of_pod) {
+        if let Some(pod_amount) = amount(resources.requests(), &name).filter(|pod_amount| total > *pod_amount)
+        {
             let why = format!("must be greater than or equal to aggregate container requests of {total}");
             let path = path.child("requests").key(&name);
-            errors.push(FieldError::invalid(&path, of_pod.to_string(), why));
+            errors.push(FieldError::invalid(&path, pod_amount.to_string(), why));
         }
     }
     for (name, total) in SpecResources(spec).for_containers(Side::Limits) {
-        let of_pod = amount(resources.limits(), &name).filter(|_| is_huge_page(&name));
-        if let Some(of_pod) = of_pod.filter(|of_pod| total > *of_pod) {
+        let pod_amount = amount(resources.limits(), &name).filter(|_| is_huge_page(&name));
+        if let Some(pod_amount) = pod_amount.filter(|pod_amount| total > *pod_amount) {
             let why = format!("must be greater than or equal to aggregate container limits of {total}");
             errors.push(FieldError::invalid(
                 &path.child("limits").key(&name),
-                of_pod.to_string(),
+                pod_amount.to_string(),
                 why,
             ));
         }
     }
     for (i, container) in spec.containers().iter().enumerate() {
         for (name, limit) in amounts(container.resources().limits()) {
-            if let Some(of_pod) = amount(resources.limits(), &name).filter(|of_pod| limit > *of_pod) {
+            if let Some(pod_amount) =
+                amount(resources.limits(), &name).filter(|pod_amount| limit > *pod_amount)
+            {
                 let path = path.child("containers").index(i).key(&name).child("limits");
-                let why = format!("must be less than or equal to pod limits of {of_pod}");
+                let why = format!("must be less than or equal to pod limits of {pod_amount}");
                 errors.push(FieldError::invalid(&path, limit.to_string(), why));
             }
         }
@@ -262,8 +265,8 @@ fn is_standard(name: &str) -> bool {
 /// Checks that containers may request the resource `name`.
 pub(in super::super) fn container_name(name: &str, path: &FieldPath) -> ErrorList {
     let mut errors = resource_name(name, path);
-    let of_containers = matches!(name, "cpu" | "memory" | "ephemeral-storage") || is_huge_page(name);
-    if !name.contains('/') && !of_containers {
+    let is_container_resource = matches!(name, "cpu" | "memory" | "ephemeral-storage") || is_huge_page(name);
+    if !name.contains('/') && !is_container_resource {
         let why = "must be a standard resource for containers";
         errors.push(FieldError::invalid(path, name, why));
     } else if !names::is_native_resource(name) && !names::is_extended_resource(name) {

@@ -100,11 +100,11 @@ fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::duplicate(&path, name));
         }
         let dotted = name.replace('/', ".");
-        let of_ipc = dotted.starts_with("fs.mqueue.") || IPC_SYSCTLS.contains(&dotted.as_str());
+        let is_ipc = dotted.starts_with("fs.mqueue.") || IPC_SYSCTLS.contains(&dotted.as_str());
         if spec.host_network() && dotted.starts_with("net.") {
             let why = "may not be specified when 'hostNetwork' is true";
             errors.push(FieldError::invalid(&path, name, why));
-        } else if spec.host_ipc() && of_ipc {
+        } else if spec.host_ipc() && is_ipc {
             let why = "may not be specified when 'hostIPC' is true";
             errors.push(FieldError::invalid(&path, name, why));
         }

@@ -78,8 +78,9 @@ fn a_damaged_record_of_format_1_is_refused_and_stays() {
     assert!(disk.corrupt(Space::Log, &damaged, flip));
     let engine: Arc<dyn Engine> = Arc::new(disk.open(Duration::ZERO));
     let refused = RaftLog::open(&engine).err();
-    assert!(
-        matches!(refused, Some(StorageError::CorruptLog { index: 17, .. })),
+    std::assert_matches!(
+        refused,
+        Some(StorageError::CorruptLog { index: 17, .. }),
         "{refused:?}"
     );
     assert!(disk.corrupt(Space::Log, &damaged, flip));
