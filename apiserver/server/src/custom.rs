@@ -4,6 +4,12 @@
 //! names an unknown resource, the replica first catches up with the store, so that a client can create a CRD
 //! at one replica and use it at another. Each replica also updates the status of CRDs and deletes the objects
 //! of deleted ones. These writes are idempotent.
+//!
+//! - A schema is parsed when the first object is read or written, so unused CRDs cost little.
+//! - Any write moves an object to the present storage version, even an empty patch.
+//! - A CRD with the name or the kind of a built-in resource serves nothing, and its deletion removes no
+//!   objects.
+//! - A change of the schema ends the resource's watches, and clients start new ones.
 
 mod cleanup;
 

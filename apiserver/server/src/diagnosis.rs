@@ -4,6 +4,11 @@
 //! - The rules read only through `sight`, which authorizes each read as the user's own.
 //!   A report is never shared.
 //! - Nothing runs unless somebody asks or scrapes. A scrape never waits for a diagnosis.
+//!
+//! There is one diagnosis for commands, the console and metrics. What it can't read is a gap in the report,
+//! and never counts as healthy. It reads no logs: `trireme why` passes those to a pure rule itself.
+//! The first diagnosis of workloads, which may come from a scrape, starts a cache of the Events that the
+//! rules read. That cache stays, within the Events' part of the memory budget.
 
 mod authenticators;
 mod denials;

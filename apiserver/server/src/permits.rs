@@ -7,6 +7,8 @@
 //!   makes anybody wait. It keeps that place until it ends.
 //! - Nothing is awaited when the wait ends, because the request may hold a lock, or have taken effect.
 //!   It gets its seat back even if none is free, and its place stands in for the permit for a large object.
+//!
+//! A diagnosis keeps its own turn meanwhile, so other diagnoses can still wait for it.
 
 mod room;
 #[cfg(test)]

@@ -8,6 +8,9 @@
 //! If the others do better and are a quorum, it refuses its clients, ends their watches and stays out of
 //! elections. If they are no quorum, it only refuses its clients, and only if one of them has newer data. If
 //! all are equally slow, hung or full, nothing changes.
+//!
+//! A hung disk is noticed only at the next write. A follower can't name lost packets if only its own are
+//! lost, or only those between it and the leader.
 
 use crate::election::Voters;
 use kvstore_core::MemberId;

@@ -1,5 +1,8 @@
 //! Starts a member. The configuration and the data are checked and the ports are bound before the first
 //! write, so a start that fails leaves the store's files as they were.
+//!
+//! Damage is never taken for absence. Only the tables of a large store are verified while it serves, and each
+//! read checks its own blocks meanwhile.
 
 use crate::access::Settings;
 use crate::applied_state;

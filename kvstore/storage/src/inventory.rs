@@ -1,4 +1,9 @@
 //! Tells the files of a store, of any release, from other files in its directories.
+//!
+//! No directory is the store's as a whole, because operators keep other files there, so only names of its own
+//! are removed. RocksDB deletes files with names like its own, and a member refuses to start beside one that
+//! it can recognize as foreign. It can't tell an empty `000123.log` or any `000123.sst` from the remains of a
+//! crash, and a file that appears later is lost if the disk then fills up.
 
 use crate::directory::{DirectoryLock, store_directory};
 use crate::error::StorageError;

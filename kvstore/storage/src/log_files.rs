@@ -10,6 +10,11 @@
 //!
 //! A file with a second name, as in a copy made with `cp -l`, is replaced and not overwritten.
 //! Links aren't followed.
+//!
+//! The file `RAFT-END` says how far the log was durable. Syncing it would double the cost of a commit, so it
+//! is exact after a crash of the process, but as old as the kernel's last write-back after a power failure. A
+//! power failure can also tear it, so a wrong checksum is only logged. A read error or a wrong length refuses
+//! the start.
 
 use crate::inventory::{LOG_END, LOG_NEWEST, entries, log_name, log_number};
 use crate::room::{Room, Shortage};

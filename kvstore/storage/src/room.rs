@@ -3,6 +3,8 @@
 //! On a full disk, half of the reserve is released while the store needs new blocks, and what is left is
 //! taken back. The other half goes only to a write that has failed. So a program that keeps filling the disk
 //! doesn't get it at once.
+//!
+//! A write to the log also waits if it exceeds a disk quota, but RocksDB can't resume after that error.
 
 use crate::descriptors::is_out_of_descriptors;
 use crate::reserve::{self, RESERVE};

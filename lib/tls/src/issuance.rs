@@ -1,4 +1,7 @@
 //! The dates of a new certificate. The clock that gives them may be wrong, and the certificate outlives that.
+//!
+//! So certificates can start with their CA instead of at the present time. They state their time of issue in
+//! the serial number.
 
 use jiff::{SignedDuration, Timestamp};
 

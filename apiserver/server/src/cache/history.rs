@@ -1,4 +1,7 @@
 //! The recent events of a cache, from which watches resume and later pages of a list are built.
+//!
+//! The history is bounded by size, number and age. The watch of a node's pods or of one object resumes from
+//! an older revision too, if it has missed none of the dropped events.
 
 use super::watchers::Topic;
 use super::{Event, Filter};

@@ -1,5 +1,9 @@
 //! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the
-//! controllers and the scheduler. `apiserver/README.md` compares the estimates with measurements.
+//! controllers and the scheduler.
+//!
+//! In one run of a debug build, a server's `RssAnon` grew by 52 to 88% of the estimate for ConfigMaps, CRDs
+//! and custom resources, and by 15% for Deployments with long lists. For small pods it grew by 150%, which
+//! includes the fixed caches and Events. A restart added a fifth.
 
 use jsontree::Value;
 use kubeview::{Object, View};

@@ -8,6 +8,8 @@
 //!   fails if it arrives later.
 //! - The key's history between the given revision and that write shows whether the creation was
 //!   applied earlier.
+//!
+//! etcd before 3.4.31 or 3.5.13 can't show that history, so the outcome may stay unknown there.
 
 use super::client::{bytes_of, kv, requiring_leader, revision_of};
 use super::write::{belongs_to, put_of};

@@ -1,4 +1,7 @@
 //! Queries all members of the store concurrently and checks whether they make progress.
+//!
+//! A member that reports its status may still have a hung disk, so the verdict comes from an attempt: it must
+//! read and commit.
 
 use super::machine::{MACHINES, Machine};
 use super::topology::{TOPOLOGY, Topology};

@@ -1,6 +1,9 @@
 //! What a cluster is meant to consist of, and how it falls short of that.
 //!
 //! The servers keep this record, and no member leaves the store or joins it on its own unless it says so.
+//!
+//! The topology is stated and not guessed, because a dead machine looks like one that was never meant to
+//! exist. The size grows as machines join, and only the operator lowers it.
 
 use super::machine::Machine;
 use super::verdict::StoreHealth;

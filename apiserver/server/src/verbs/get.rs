@@ -1,4 +1,8 @@
 //! Reads one object (GET).
+//!
+//! A single get reads the store, which takes one round trip. Concurrent gets share a read of the store's
+//! revision instead, and are served from the cache once it has reached that revision. If that takes long,
+//! they read the store. Gets of custom resources always do.
 
 use crate::cache::{Entry, Filter, Form, WatchCache, with_resource_version};
 use crate::call::{Call, encoder_of};

@@ -4,6 +4,10 @@
 //! first pledges itself to an epoch, durably and only once, and the others see that. An epoch is chosen when a
 //! quorum has pledged it, or when all members have pledged. Two quorums share a member, so no two epochs are
 //! chosen for the same data directories.
+//!
+//! The epoch is part of the cluster's id, so two foundings with the same flags never share an id. A stored
+//! identity without an epoch keeps its id, which no founding with one has. A forced new cluster keeps its id
+//! too.
 
 use super::bootstrap::BootstrapCandidate;
 use crate::identity::Epoch;

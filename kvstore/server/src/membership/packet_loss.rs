@@ -6,6 +6,8 @@
 //!
 //! Members probe each other once a second. A link is lossy if 4 of the last 20 responses were late, with
 //! quick ones between them. Delays don't count while the member lacks CPU time or sends much data.
+//!
+//! The verdict also reaches the other elections of this process. Servers with an external store get none.
 
 use crate::consensus::Consensus;
 use crate::election::{PROBE_INTERVAL, Quality, Voters};

@@ -1,4 +1,7 @@
 //! Checks a client's write before it enters the log, where every member would have to apply it.
+//!
+//! Replication would spread a command that fails, or takes too long, to all members. So a command is decoded,
+//! and a costly one is rehearsed. What still fails is a rejection that all members share.
 
 use super::Shared;
 use crate::status;

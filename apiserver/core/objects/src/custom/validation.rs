@@ -53,15 +53,15 @@ fn closest(outcomes: Vec<Outcome>) -> Option<Outcome> {
 
 /// Returns what a value adds to [`Walk::effort`], without its fields, items and alternatives.
 fn effort(node: &Node, value: &Value) -> usize {
-    let type_keywords = match value {
+    let base_effort = match value {
         Value::Number(_) | Value::Array(_) => 6,
         Value::String(_) | Value::Object(_) => 5,
         Value::Null | Value::Bool(_) => 4,
     };
     if node.format.is_empty() {
-        type_keywords
+        base_effort
     } else {
-        type_keywords + 3
+        base_effort + 3
     }
 }
 

@@ -1,4 +1,7 @@
 //! Reads all blocks of the tables, which makes RocksDB verify their checksums.
+//!
+//! A damaged Bloom filter isn't reported, because RocksDB then reads without it. For some damage to a table's
+//! metadata, RocksDB names only the manifest that lists the table.
 
 use super::scan::READAHEAD;
 use super::side;
