@@ -4,6 +4,8 @@
 use crate::{HttpError, Url, send};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::TryFutureExt as _;
+use futures::future::BoxFuture;
 use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use http_body_util::Full;
@@ -120,6 +122,7 @@ impl Proxy {
     async fn connect(&self, net: &dyn Network, server: &str) -> io::Result<BoxedIo> {
         let stream = net.connect(&self.address).await?;
         if self.is_socks {
+            let server = Uri::try_from(server).map_err(io::Error::other)?;
             return self.socks_handshake(stream, server).await;
         }
         if !self.is_https {
@@ -133,8 +136,8 @@ impl Proxy {
         tls.connect(&self.address, stream).await
     }
 
-    async fn socks_handshake(&self, stream: BoxedIo, server: &str) -> io::Result<BoxedIo> {
-        let server = Uri::try_from(server).map_err(io::Error::other)?;
+    /// This is no `async fn`, because the compiler can't prove that one with this connector is `Send`.
+    fn socks_handshake(&self, stream: BoxedIo, server: Uri) -> BoxFuture<'static, io::Result<BoxedIo>> {
         // hyper-util wants to dial the proxy itself, so its connector hands out the open stream.
         let mut stream = Some(TokioIo::new(stream));
         let connector = service_fn(move |_: Uri| ready(stream.take().ok_or("the stream is in use")));
@@ -143,8 +146,8 @@ impl Proxy {
             let unescaped = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
             socks = socks.with_auth(unescaped(name), unescaped(password));
         }
-        let stream = socks.oneshot(server).await.map_err(io::Error::other)?;
-        Ok(stream.into_inner())
+        let handshake = socks.oneshot(server);
+        Box::pin(handshake.map_ok(TokioIo::into_inner).map_err(io::Error::other))
     }
 
     /// The value of `Proxy-Authorization`.
@@ -406,6 +409,6 @@ mod tests {
         let (client, mut proxy) = duplex(1024);
         proxy.write_all(b"HTTP/1.1 407 No\r\n\r\n").await.unwrap();
         let refused = tunnel(Box::new(client), "a.test:443", None).await;
-        std::assert_matches!(refused, Err(HttpError::Status(_)));
+        std::assert_matches!(refused.err(), Some(HttpError::Status(_)));
     }
 }

@@ -199,5 +199,5 @@ async fn a_document_is_not_fetched_without_tls() {
         http::HeaderMap::new(),
     )
     .await;
-    std::assert_matches!(result, Err(HttpError::NotHttps(_)));
+    std::assert_matches!(result.err(), Some(HttpError::NotHttps(_)));
 }

@@ -313,11 +313,11 @@ mod tests {
             };
             decode("a", &stored, &decoding, None)
         };
-        std::assert_matches!(update(r#""type":"Warning""#), Update::Put(_));
-        std::assert_matches!(update(r#""reason":"Killing""#), Update::Put(_));
-        std::assert_matches!(update(r#""type":"Normal""#), Update::Delete);
+        assert!(matches!(update(r#""type":"Warning""#), Update::Put(_)));
+        assert!(matches!(update(r#""reason":"Killing""#), Update::Put(_)));
+        assert!(matches!(update(r#""type":"Normal""#), Update::Delete));
         let routine = r#""reason":"Killing","message":"Stopping container a""#;
-        std::assert_matches!(update(routine), Update::Delete);
-        std::assert_matches!(update("broken"), Update::Unreadable(_));
+        assert!(matches!(update(routine), Update::Delete));
+        assert!(matches!(update("broken"), Update::Unreadable(_)));
     }
 }

@@ -1,6 +1,6 @@
 //! Admission webhooks against a server of the test's own.
 
-use crate::cluster::{ADMISSION, Client, Cluster, MAPS, until};
+use crate::cluster::{ADMISSION, Client, Cluster, MAPS};
 use crate::pods::with_running_pod;
 use crate::policies::deployment;
 use crate::webhook_server::{WebhookServer, patched};
@@ -301,7 +301,7 @@ async fn a_proxy_follows_the_path_that_a_webhook_sets_and_validation_sees_that_p
         install(&client, kind, "proxy", vec![hook]).await;
     }
     let requested = "/api/v1/nodes/n1/proxy/old?x=1";
-    until("both webhooks are called", async || {
+    crate::cluster::until("both webhooks are called", async || {
         client.text(requested).await;
         !mutating.seen().is_empty() && !validating.seen().is_empty()
     })

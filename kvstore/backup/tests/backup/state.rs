@@ -283,8 +283,8 @@ fn a_bump_raises_the_revision_and_compacts_everything_before() {
     assert_eq!((imported.revision.0, imported.compacted.0), (1_004, 1_003));
     assert_eq!(again.records(Space::Live), restored.records(Space::Live));
     std::assert_matches!(
-        restore(state.file(), Some(RevisionBump(u64::MAX))),
-        Err(ImportError::Bump { .. })
+        restore(state.file(), Some(RevisionBump(u64::MAX))).err(),
+        Some(ImportError::Bump { .. })
     );
 }
 

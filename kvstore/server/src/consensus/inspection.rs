@@ -38,8 +38,9 @@ impl Consensus {
             ..self.inspection_of(member)
         };
         let link = self.peers.link(member, Lane::Control);
-        let response = link.call(self.contact.rpc_timeout(), link.raft().inspect(request));
-        response.await.ok()
+        link.call(self.contact.rpc_timeout(), link.raft().inspect(request))
+            .await
+            .ok()
     }
 
     /// The best successor of this leader that doesn't call itself unfit.

@@ -96,7 +96,7 @@ async fn a_probe_uses_the_protocol_that_the_server_chooses() {
         let response = ask(alpn, path, host).await.expect(path);
         assert_eq!(response.text().await.expect(path), expected);
     }
-    std::assert_matches!(ask(&["h2"], "/", "a b").await, Err(HttpError::Header(_)));
+    std::assert_matches!(ask(&["h2"], "/", "a b").await.err(), Some(HttpError::Header(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -151,12 +151,12 @@ async fn pages_show_the_state_of_their_first_page() {
         assert_eq!(seen, *state, "revision {at}");
     }
     std::assert_matches!(
-        cache.page(&Filter::default(), "", 7, 9),
-        Err(CacheError::TooOld { .. })
+        cache.page(&Filter::default(), "", 7, 9).err(),
+        Some(CacheError::TooOld { .. })
     );
     std::assert_matches!(
-        cache.page(&Filter::default(), "", 7, 999),
-        Err(CacheError::Behind { .. })
+        cache.page(&Filter::default(), "", 7, 999).err(),
+        Some(CacheError::Behind { .. })
     );
 }
 

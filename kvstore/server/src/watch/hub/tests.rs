@@ -88,7 +88,7 @@ fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
     }
     // No progress is reported while a watcher is behind.
     hub.progress(stream.id, None);
-    std::assert_matches!(hub.catch_up(stream.id, -1, 0), Behind::AfterQueue);
+    assert!(matches!(hub.catch_up(stream.id, -1, 0), Behind::AfterQueue));
     assert_eq!(drain(&mut stream), ((2..queued + 2).collect(), vec![]));
     let Behind::Now(work) = hub.catch_up(stream.id, -1, STREAM_QUEUE as u64) else {
         panic!("the watcher is behind");
@@ -99,7 +99,10 @@ fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
     };
     assert_eq!((page.events.len(), page.next_revision.0), (10, queued + 12));
     hub.caught_up(stream.id, 0, page.next_revision);
-    std::assert_matches!(hub.catch_up(stream.id, -1, STREAM_QUEUE as u64), Behind::Nobody);
+    assert!(matches!(
+        hub.catch_up(stream.id, -1, STREAM_QUEUE as u64),
+        Behind::Nobody
+    ));
     hub.publish(vec![published(queued + 12, "a/x")]);
     hub.progress(stream.id, None);
     assert_eq!(drain(&mut stream), (vec![queued + 12], vec![queued + 12]));
@@ -163,7 +166,7 @@ fn progress_that_is_requested_during_a_catch_up_never_speaks_for_the_watcher_tha
     hub.watch(stream.id, behind, interest(), Revision(2));
     // The second page ends at revision 20, but revision 21 is published while it is read.
     for (next, newest) in [(10, None), (21, Some(published(21, "b/x")))] {
-        std::assert_matches!(hub.catch_up(stream.id, -1, 0), Behind::Now(_));
+        assert!(matches!(hub.catch_up(stream.id, -1, 0), Behind::Now(_)));
         if let Some(newest) = newest {
             hub.publish(vec![newest]);
         }

@@ -45,7 +45,7 @@ fn write(root: &Path) -> Vec<PathBuf> {
 }
 
 fn assert_lost(root: &Path) {
-    std::assert_matches!(open(root), Err(StorageError::LostLog { .. }));
+    std::assert_matches!(open(root).err(), Some(StorageError::LostLog { .. }));
 }
 
 fn assert_whole(root: &Path) {

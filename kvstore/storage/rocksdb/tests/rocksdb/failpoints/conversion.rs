@@ -78,11 +78,7 @@ fn a_damaged_record_of_format_1_is_refused_and_stays() {
     assert!(disk.corrupt(Space::Log, &damaged, flip));
     let engine: Arc<dyn Engine> = Arc::new(disk.open(Duration::ZERO));
     let refused = RaftLog::open(&engine).err();
-    std::assert_matches!(
-        refused,
-        Some(StorageError::CorruptLog { index: 17, .. }),
-        "{refused:?}"
-    );
+    std::assert_matches!(refused, Some(StorageError::CorruptLog { index: 17, .. }));
     assert!(disk.corrupt(Space::Log, &damaged, flip));
     check(&(Arc::new(disk.open(Duration::ZERO)) as Arc<dyn Engine>));
 }
