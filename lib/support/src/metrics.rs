@@ -1,8 +1,9 @@
 //! Hands values that their owner keeps, or measures at a scrape, to the crate `prometheus`.
 //!
-//! Metrics that exist only to be scraped belong in a `prometheus::Registry`. But much is counted anyway, under a
-//! lock that a request already holds, or describes objects that come and go. A registry would need a second
-//! lookup for each request, and a removal for each object. An [`Exposition`] is built anew for each scrape instead.
+//! Metrics that exist only to be scraped belong in a `prometheus::Registry`. But much is counted anyway,
+//! under a lock that a request already holds, or describes objects that come and go. A registry would need a
+//! second lookup for each request, and a removal for each object. An [`Exposition`] is built anew for each
+//! scrape instead.
 
 pub use prometheus::Histogram;
 

@@ -31,7 +31,8 @@ impl Consensus {
         })
     }
 
-    /// Asks `member` for its report, which is `None` if the call fails. A leader that confirms reads passes its `vote`.
+    /// Asks `member` for its report, which is `None` if the call fails.
+    /// A leader that confirms reads passes its `vote`.
     pub async fn inspect(&self, member: MemberId, vote: Option<Vote>) -> Option<InspectResponse> {
         let request = InspectRequest {
             vote,
