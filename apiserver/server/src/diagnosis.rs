@@ -4,6 +4,11 @@
 //! - The rules read only through `sight`, which authorizes each read as the user's own.
 //!   A report is never shared.
 //! - Nothing runs unless somebody asks or scrapes. A scrape never waits for a diagnosis.
+//!
+//! There is one diagnosis for commands, the console and metrics. What it can't read is a gap in the report,
+//! and never counts as healthy. It reads no logs: `trireme why` passes those to a pure rule itself.
+//! The first diagnosis of workloads, which may come from a scrape, starts a cache of the Events that the
+//! rules read. That cache stays, within the Events' part of the memory budget.
 
 mod authenticators;
 mod denials;
@@ -31,7 +36,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::prometheus::{declare, sample};
+use support::metrics::{Exposition, Labels};
 use survey::{Subject, Survey};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -40,7 +45,7 @@ use tokio::time::{Instant, sleep};
 const MIN_METRICS_INTERVAL: Duration = Duration::from_secs(60);
 const METRICS_TTL: Duration = Duration::from_secs(600);
 /// How many diagnoses of one party may run or wait, and for how long they wait.
-const OF_PARTY: usize = 8;
+const MAX_PER_PARTY: usize = 8;
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBLEMS: &str = "trireme_problems";
 const GAPS: &str = "trireme_diagnosis_gaps";
@@ -54,7 +59,7 @@ pub(crate) struct Diagnosis {
 
 struct Counts {
     at: Instant,
-    by_labels: BTreeMap<String, usize>,
+    by_labels: BTreeMap<Labels, usize>,
     gaps: usize,
 }
 
@@ -71,7 +76,7 @@ impl Diagnosis {
     pub(crate) fn new(certificates: Option<watch::Receiver<CertificateExpiries>>) -> Self {
         Self {
             plane: plane::Plane::new(certificates),
-            turns: Turns::new(OF_PARTY),
+            turns: Turns::new(MAX_PER_PARTY),
             scraped: Notify::new(),
             counts: Mutex::default(),
         }
@@ -101,19 +106,19 @@ impl Diagnosis {
             (Lane::Operators, Subject::Cluster) => Lane::Cluster,
             (lane, _) => lane,
         };
-        let of_objects = async {
+        let object_checks = async {
             let turn = tokio::time::timeout(TURN_TIMEOUT, self.turns.take(lane, user)).await;
             let _turn = turn
                 .unwrap_or_default()
                 .ok_or_else(|| ApiError::too_many_requests("too many diagnoses are running", 5))?;
             Ok::<_, ApiError>(Survey::run(state, user, subject).await)
         };
-        let of_plane = self
+        let plane_checks = self
             .plane
             .check(state, user, matches!(subject, Subject::Objects { .. }));
-        let (of_objects, of_plane) = futures::future::join(of_objects, of_plane).await;
-        let (mut findings, mut gaps) = of_objects?;
-        let (more_findings, more_gaps) = of_plane?;
+        let (object_checks, plane_checks) = futures::future::join(object_checks, plane_checks).await;
+        let (mut findings, mut gaps) = object_checks?;
+        let (more_findings, more_gaps) = plane_checks?;
         more_findings
             .into_iter()
             .for_each(|finding| findings.add(finding));
@@ -122,17 +127,15 @@ impl Diagnosis {
     }
 
     /// Writes the last counts, and asks for new ones.
-    pub(crate) fn write_metrics(&self, text: &mut String) {
+    pub(crate) fn write_metrics(&self, all: &mut Exposition) {
         self.scraped.notify_waiters();
         let counts = self.counts.lock();
         let counts = counts.as_ref().filter(|counts| counts.at.elapsed() < METRICS_TTL);
-        declare(text, PROBLEMS, "gauge");
-        for (labels, count) in counts.iter().flat_map(|counts| &counts.by_labels) {
-            sample(text, PROBLEMS, labels, count);
-        }
-        declare(text, GAPS, "gauge");
         if let Some(counts) = counts {
-            sample(text, GAPS, "", counts.gaps);
+            for (labels, count) in &counts.by_labels {
+                all.gauge(PROBLEMS, labels, *count);
+            }
+            all.gauge(GAPS, &Labels::default(), counts.gaps);
         }
     }
 
@@ -150,12 +153,13 @@ impl Diagnosis {
             {
                 let mut by_labels = BTreeMap::new();
                 for problem in findings.problems() {
-                    let labels = format!(
-                        "rule={:?},scope={},severity={}",
-                        problem.rule,
-                        json!(problem.scope),
-                        json!(problem.severity)
-                    );
+                    // The labels have the words of the report's JSON.
+                    let (scope, severity) = (json!(problem.scope), json!(problem.severity));
+                    let labels = Labels::new(&[
+                        ("rule", &problem.rule),
+                        ("scope", scope.as_str().unwrap_or_default()),
+                        ("severity", severity.as_str().unwrap_or_default()),
+                    ]);
                     *by_labels.entry(labels).or_default() += 1;
                 }
                 *self.counts.lock() = Some(Counts {

@@ -33,8 +33,15 @@ pub(super) struct Erasure {
 }
 
 impl Erasure {
-    pub(super) fn requested_by(write: &Replacement) -> Option<Self> {
-        (write.key == ERASURE.as_bytes()).then(|| serde_json::from_slice(&write.value).ok())?
+    /// Returns the erasure that `write` asks for, if any. A deletion of the key asks for none.
+    ///
+    /// # Errors
+    /// When the request can't be read. Somebody wants values gone then, and it is unknown which.
+    pub(super) fn requested_by(write: &Replacement) -> serde_json::Result<Option<Self>> {
+        if write.key != ERASURE.as_bytes() || write.value.is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_slice(&write.value).map(Some)
     }
 
     pub(super) fn covers(&self, record: &Record) -> bool {
@@ -71,7 +78,7 @@ pub(super) async fn erase(
     check_permission(state, user, "delete", &resource, namespace, &name).await?;
     if !all_replicas_erase(state).await? {
         return Err(ApiError::bad_request(
-            "a server of an earlier release would keep the values; finish the upgrade first",
+            "a server of release 0.4.0 would keep the values; finish the upgrade first",
         ));
     }
     let directory = resource.key_prefix("");

@@ -4,6 +4,10 @@
 //! first pledges itself to an epoch, durably and only once, and the others see that. An epoch is chosen when a
 //! quorum has pledged it, or when all members have pledged. Two quorums share a member, so no two epochs are
 //! chosen for the same data directories.
+//!
+//! The epoch is part of the cluster's id, so two foundings with the same flags never share an id. A stored
+//! identity without an epoch keeps its id, which no founding with one has. A forced new cluster keeps its id
+//! too.
 
 use super::bootstrap::BootstrapCandidate;
 use crate::identity::Epoch;
@@ -30,7 +34,7 @@ pub fn choose(candidate: &BootstrapCandidate, own: Epoch, ready: &[DescribeRespo
     if let Some(founder) = ready.iter().find(has_founded) {
         return Choice::Chosen(epoch_of(founder));
     }
-    // A member of an earlier release founds the cluster without waiting for pledges.
+    // A member of 0.4.0 founds the cluster without waiting for pledges.
     if ready.iter().any(|response| response.epoch.is_none()) {
         return Choice::Chosen(Epoch::NONE);
     }
@@ -144,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_with_an_earlier_release_has_no_epoch() {
+    fn a_founding_with_a_member_of_0_4_0_has_no_epoch() {
         let earlier = DescribeResponse {
             epoch: None,
             ..ready(2, 0, &[])
