@@ -112,6 +112,7 @@ pub(crate) struct Hardware {
 pub(crate) async fn live(hardware: Hardware, mut env: Env, exits: Exits) {
     // The tokens have their own generator, so they don't shift the random numbers of the components.
     env.shortcuts = Some(Shortcuts::new(Random::seeded(0)));
+    env.machine_faults = Some(Arc::default());
     let name = hardware.machine.name;
     let asked = hardware.node.terminator.boot();
     let mut roles = JoinSet::new();

@@ -57,8 +57,11 @@ impl Directory {
     /// process if there is one, as in an installation, where both stop together.
     pub(crate) fn client_of(&self, machine: &str, role: Role) -> ClientConfig {
         let own = role != Role::Agent && self.apis.contains(&machine);
-        let servers = if own { vec![machine] } else { self.apis.clone() };
-        client(&servers, token(machine, role))
+        if own {
+            // A client asks for a shortcut only if it knows its server by an IP address.
+            return client(&[&turmoil::lookup(machine).to_string()], token(machine, role));
+        }
+        client(&self.apis, token(machine, role))
     }
 
     /// An administrator who uses any API server.

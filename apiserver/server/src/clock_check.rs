@@ -66,7 +66,7 @@ impl ClockCheck {
             }
             _ => {}
         }
-        if let Some(process) = &self.env.shortcuts {
+        if let Some(process) = &self.env.machine_faults {
             process.set_wrong_clock(confirmed.is_some());
         }
         let is_outvoted = confirmed.is_some_and(|reading| reading.has_own_member);
@@ -88,13 +88,11 @@ impl ClockCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use support::shortcut::Shortcuts;
 
     /// Returns, after each reading, whether the process hands over and whether the server stops being ready.
     fn verdicts<const N: usize>(minutes: [Option<i64>; N], has_own_member: bool) -> [(bool, bool); N] {
         let mut env = Env::production();
-        let process = Shortcuts::new(env.random.fork());
-        env.shortcuts = Some(std::sync::Arc::clone(&process));
+        let process = std::sync::Arc::clone(env.machine_faults.get_or_insert_default());
         let check = ClockCheck::new(env);
         minutes.map(|minutes| {
             let asked = check.now();

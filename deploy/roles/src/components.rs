@@ -7,9 +7,9 @@ use controllers::ControllerManager;
 use prometheus::{Registry, TextEncoder};
 use scheduler_server::Scheduler;
 use std::sync::{Arc, LazyLock};
-use support::Env;
 use support::panics::supervise;
 use support::shortcut::Shortcuts;
+use support::{Env, MachineFaults};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
@@ -18,12 +18,14 @@ use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::pki::{Holder, Pki};
 
 static SHORTCUTS: LazyLock<Arc<Shortcuts>> = LazyLock::new(|| Shortcuts::new(Env::production().random));
+static MACHINE_FAULTS: LazyLock<Arc<MachineFaults>> = LazyLock::new(Arc::default);
 
 /// Returns the environment of a part of the control plane.
 /// The parts in one process reach each other through shortcuts.
 pub fn env() -> Env {
     Env {
         shortcuts: Some(Arc::clone(&SHORTCUTS)),
+        machine_faults: Some(Arc::clone(&MACHINE_FAULTS)),
         ..clock::env()
     }
 }

@@ -1,7 +1,7 @@
 //! Everything outside the process that a component may access, as a single value.
 
 use crate::shortcut::Shortcuts;
-use crate::{Descriptors, InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
+use crate::{Descriptors, InjectedBug, MachineFaults, Network, Random, SystemClock, TokioNetwork, WallClock};
 use std::sync::Arc;
 
 /// Everything that a component gets from outside: network, randomness, wall clock.
@@ -15,6 +15,8 @@ pub struct Env {
     pub clock: Arc<dyn WallClock>,
     /// Components that share these send their requests to each other through memory.
     pub shortcuts: Option<Arc<Shortcuts>>,
+    /// The components of one process share these, if they are to hand their work over together.
+    pub machine_faults: Option<Arc<MachineFaults>>,
     /// A deliberate bug that a simulation test is expected to detect.
     /// Otherwise, this is [`InjectedBug::NONE`].
     pub injected_bug: InjectedBug,
@@ -29,6 +31,7 @@ impl Env {
             random: Random::from_os(),
             clock: Arc::new(SystemClock),
             shortcuts: None,
+            machine_faults: None,
             injected_bug: InjectedBug::NONE,
         }
     }

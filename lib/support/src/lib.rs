@@ -14,6 +14,7 @@ mod env;
 mod hand_over;
 mod injected_bug;
 pub mod ip;
+mod machine_faults;
 pub mod memory;
 pub mod metrics;
 mod net;
@@ -36,6 +37,7 @@ pub use descriptors::{Accepted, Descriptors, ExtraDescriptor, ShareUsed, Slot, T
 pub use env::Env;
 pub use hand_over::{Fitness, HandOver, Standstill};
 pub use injected_bug::{Bug, InjectedBug};
+pub use machine_faults::MachineFaults;
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -47,8 +47,6 @@ pub struct Shortcuts {
     by_token: Mutex<BTreeMap<HeaderValue, Shortcut>>,
     /// The number of requests, by server.
     requests: Mutex<BTreeMap<&'static str, Arc<AtomicU64>>>,
-    has_lossy_link: AtomicBool,
-    has_wrong_clock: AtomicBool,
 }
 
 impl Shortcuts {
@@ -57,28 +55,7 @@ impl Shortcuts {
             random,
             by_token: Mutex::default(),
             requests: Mutex::default(),
-            has_lossy_link: AtomicBool::new(false),
-            has_wrong_clock: AtomicBool::new(false),
         })
-    }
-
-    /// Whether the process's store member has found that this machine loses packets.
-    /// The other components can't notice that, because their requests take shortcuts.
-    pub fn has_lossy_link(&self) -> bool {
-        self.has_lossy_link.load(Ordering::Relaxed)
-    }
-
-    pub fn set_lossy_link(&self, is_lossy: bool) {
-        self.has_lossy_link.store(is_lossy, Ordering::Relaxed);
-    }
-
-    /// Whether the process's API server has found that this machine's clock differs from most others.
-    pub fn has_wrong_clock(&self) -> bool {
-        self.has_wrong_clock.load(Ordering::Relaxed)
-    }
-
-    pub fn set_wrong_clock(&self, is_wrong: bool) {
-        self.has_wrong_clock.store(is_wrong, Ordering::Relaxed);
     }
 
     /// Returns the shortcut that a response offers, if its server runs in this process.

@@ -31,6 +31,7 @@ pub fn sim_env(seed: u64, trace: &Trace) -> Env {
         random: Random::seeded(seed),
         clock: Arc::new(SimClock::default()),
         shortcuts: None,
+        machine_faults: None,
         injected_bug: InjectedBug::NONE,
     }
 }

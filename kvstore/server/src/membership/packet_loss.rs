@@ -66,7 +66,7 @@ fn publish(consensus: &Consensus, env: &Env, is_lossy: bool) {
         true => tracing::warn!("this machine's link loses packets; leaving leaderships to the others"),
         false => tracing::info!("this machine competes for leaderships again"),
     }
-    if let Some(process) = &env.shortcuts {
+    if let Some(process) = &env.machine_faults {
         process.set_lossy_link(is_lossy);
     }
 }

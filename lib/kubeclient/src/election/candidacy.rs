@@ -45,11 +45,11 @@ impl Candidacy {
     }
 
     pub(super) fn degraded(&self, led_for: Duration) -> Option<Degraded> {
-        let of_machine = self.env.shortcuts.as_ref().and_then(|process| {
+        let machine_fault = self.env.machine_faults.as_ref().and_then(|process| {
             let clock = process.has_wrong_clock().then_some(Degraded::WrongClock);
             clock.or(process.has_lossy_link().then_some(Degraded::LossyLink))
         });
-        of_machine.or_else(|| (self.check)(led_for))
+        machine_fault.or_else(|| (self.check)(led_for))
     }
 
     /// Returns the report for a leader's next renewal.
@@ -106,10 +106,7 @@ mod tests {
     #[test]
     fn a_candidate_behind_a_lossy_link_leads_only_if_no_other_does() {
         let mut env = Env::production();
-        let process = Arc::clone(
-            env.shortcuts
-                .insert(support::shortcut::Shortcuts::new(env.random.fork())),
-        );
+        let process = Arc::clone(env.machine_faults.get_or_insert_default());
         let mut candidacy = Candidacy::new(Arc::new(|_| None), &env);
         let now = Instant::now();
         process.set_lossy_link(true);
