@@ -85,10 +85,10 @@ pub fn children(pid: u32) -> Vec<u32> {
 
 /// Returns the child whose first argument is `command`.
 pub fn child(pid: u32, command: &str) -> Option<u32> {
-    let matches = |line: String| line.split('\0').nth(1) == Some(command);
-    children(pid)
-        .into_iter()
-        .find(|child| read(*child, "cmdline").is_ok_and(matches))
+    children(pid).into_iter().find(|child| {
+        let arguments = support::process::arguments(*child).unwrap_or_default();
+        arguments.get(1).is_some_and(|first| first == command)
+    })
 }
 
 /// Counts the TCP connections to a port in the process's network namespace.

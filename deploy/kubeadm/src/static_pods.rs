@@ -95,13 +95,13 @@ fn runs(component: &Component) -> anyhow::Result<bool> {
     let network = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net"));
     let own = network("self").context("failed to read /proc")?;
     let is_component = |pid: i32| {
-        let line = std::fs::read(format!("/proc/{pid}/cmdline"))?;
-        let line = String::from_utf8_lossy(&line);
-        let program = line.split('\0').next().and_then(|path| path.rsplit('/').next());
+        let words = support::process::arguments(pid.cast_unsigned())?;
+        let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
+        let program = words.first().and_then(|path| path.rsplit('/').next());
         let flags = component.flags.iter();
         let mut identifying = flags.filter(|(name, _)| IDENTIFYING.contains(&name.as_str()));
         Ok(program == Some(component.name)
-            && identifying.all(|(_, value)| line.contains(value))
+            && identifying.all(|(_, value)| words.iter().any(|word| word.contains(value)))
             && network(&pid.to_string())? == own)
     };
     for pid in process::pids() {

@@ -32,14 +32,13 @@ pub struct Running {
 
 impl Running {
     fn from_pid(pid: i32) -> Option<Self> {
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        let words = support::process::arguments(pid.cast_unsigned()).ok()?;
         Some(Self {
             identity: Identity::from_pid(pid)?,
-            words: line
-                .trim_end_matches('\0')
-                .split('\0')
-                .map(str::to_owned)
-                .collect(),
+            words: words
+                .into_iter()
+                .map(|word| word.into_string().ok())
+                .collect::<Option<_>>()?,
         })
     }
 

@@ -18,6 +18,7 @@ pub mod memory;
 mod net;
 pub mod panics;
 mod private_directory;
+pub mod process;
 pub mod prometheus;
 mod random;
 mod shared_call;

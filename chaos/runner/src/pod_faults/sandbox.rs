@@ -6,6 +6,7 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -62,9 +63,8 @@ impl Task {
         self.bundle.file_name().unwrap_or_default().as_encoded_bytes()
     }
 
-    fn shim_arguments(&self) -> io::Result<Vec<Vec<u8>>> {
-        let arguments = fs::read(format!("/proc/{}/cmdline", self.shim.pid))?;
-        Ok(arguments.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
+    fn shim_arguments(&self) -> io::Result<Vec<OsString>> {
+        support::process::arguments(self.shim.pid.cast_unsigned())
     }
 
     /// False if the task has ended, and a process that no shim has started has its pid by now.
@@ -72,7 +72,7 @@ impl Task {
         let arguments = self.shim_arguments().unwrap_or_default();
         arguments
             .windows(2)
-            .any(|pair| pair[0] == b"-namespace" && pair[1] == b"k8s.io")
+            .any(|pair| pair[0] == "-namespace" && pair[1] == "k8s.io")
     }
 
     fn annotation(&self, name: &str) -> io::Result<Option<String>> {
@@ -135,7 +135,7 @@ impl Sandbox {
         if !task
             .shim_arguments()?
             .iter()
-            .any(|argument| argument == task.id())
+            .any(|argument| argument.as_encoded_bytes() == task.id())
         {
             return Ok(None);
         }

@@ -45,10 +45,9 @@ pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyho
 fn with_argument(path: &Path) -> Vec<Identity> {
     let network = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let own = network("self");
-    let path = path.as_os_str().as_encoded_bytes();
     let is_ours = |pid: &i32| {
-        let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        words.split(|byte| *byte == 0).any(|word| word == path) && network(&pid.to_string()) == own
+        let words = support::process::arguments(pid.cast_unsigned()).unwrap_or_default();
+        words.iter().any(|word| word == path.as_os_str()) && network(&pid.to_string()) == own
     };
     process::pids()
         .filter(is_ours)

@@ -1,12 +1,10 @@
-//! Examines a containerd that already runs, and stops one that an earlier release or a person has started.
+//! Examines a containerd that already runs, and stops one without the mark of a daemon, which a person may have started.
 //! The kernel tells which process that is, so no file has to be intact.
 
 use super::POLL_INTERVAL;
 use nodeagent_server_host::daemon::visible;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -110,33 +108,20 @@ fn uses(pid: u32, config: &Path) -> io::Result<bool> {
 
 /// A process that has ended has no arguments.
 fn arguments(pid: u32) -> io::Result<Vec<PathBuf>> {
-    read_arguments(format!("/proc/{pid}/cmdline").as_ref())
-}
-
-fn read_arguments(file: &Path) -> io::Result<Vec<PathBuf>> {
-    let line = fs::read(file).or_else(|error| match Errno::from_io_error(&error) {
-        Some(Errno::NOENT | Errno::SRCH) => Ok(Vec::new()),
-        _ => Err(io::Error::other(format!(
-            "failed to read {}, which may be of a running containerd: {error}",
-            file.display()
-        ))),
+    let words = support::process::arguments(pid).map_err(|error| {
+        io::Error::other(format!(
+            "failed to read the arguments of process {pid}, which may be a running containerd: {error}"
+        ))
     })?;
-    let words = line.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-    Ok(words.map(|word| OsStr::from_bytes(word).into()).collect())
+    Ok(words.into_iter().map(PathBuf::from).collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Errno, arguments, has_open, read_arguments, stop, unless_exhausted};
+    use super::{Errno, has_open, stop, unless_exhausted};
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::Stdio;
     use tokio::io::AsyncReadExt as _;
-
-    #[test]
-    fn an_unreadable_process_has_not_ended() {
-        assert!(arguments(u32::MAX).unwrap().is_empty());
-        assert!(read_arguments("/proc/self".as_ref()).is_err());
-    }
 
     #[test]
     fn only_a_missing_or_damaged_file_counts_against_containerd() {
