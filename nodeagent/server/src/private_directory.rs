@@ -35,6 +35,7 @@ pub fn cover(directory: &Path, original: &str, keeps: impl Fn(&Path) -> bool) ->
 }
 
 /// Like [`cover`]. If there is a `lasting` directory, new entries are kept there, and return with the next call.
+/// They hide the machine's entries of the same name.
 pub fn cover_with(
     lasting: Option<&Path>,
     directory: &Path,
@@ -52,19 +53,25 @@ pub fn cover_with(
             None => mount("tmpfs", directory, "tmpfs", MountFlags::empty(), c"mode=755")?,
         }
         attach(&machines, &directory.join(original))?;
+        let copies = lasting.map(|_| directory.join(format!("{original}-links")));
         for entry in fs::read_dir(directory.join(original))? {
             let entry = entry?;
             let shown = directory.join(entry.file_name());
-            match entry.file_type()? {
-                _ if !keeps(&shown) || !make_way(&shown)? => {}
-                kind if kind.is_symlink() => symlink(entry.path().read_link()?, &shown)?,
-                kind if kind.is_dir() => {
-                    fs::create_dir(&shown)?;
-                    mount_bind_recursive(entry.path(), &shown)?;
-                }
-                // Unlike a mount, a link follows a file that is replaced. It is relative, so that it also
-                // works in a pod that mounts the directory.
-                _ => symlink(Path::new(original).join(entry.file_name()), &shown)?,
+            // Unlike a mount, a link follows a file that is replaced. It is relative, so that it also
+            // works in a pod that mounts the directory.
+            let to_original = Path::new(original).join(entry.file_name());
+            let record = copies.as_ref().map(|copies| copies.join(entry.file_name()));
+            if !keeps(&shown) || !make_way(&shown, &to_original, record.as_deref())? {
+                continue;
+            }
+            let kind = entry.file_type()?;
+            if kind.is_symlink() {
+                copy_link(&entry.path(), &shown, record.as_deref())?;
+            } else if kind.is_dir() {
+                fs::create_dir(&shown)?;
+                mount_bind_recursive(entry.path(), &shown)?;
+            } else {
+                symlink(to_original, &shown)?;
             }
         }
         anyhow::Ok(())
@@ -72,13 +79,40 @@ pub fn cover_with(
     attempt().with_context(|| format!("failed to mount a private {}", directory.display()))
 }
 
-/// Removes the link or the mount point that an earlier [`cover_with`] has left. Returns false if there is data.
-fn make_way(path: &Path) -> io::Result<bool> {
-    match path.symlink_metadata() {
-        Err(_) => Ok(true),
-        Ok(found) if found.is_symlink() => fs::remove_file(path).map(|()| true),
-        Ok(found) => Ok(found.is_dir() && fs::remove_dir(path).is_ok()),
+/// Copies one of the machine's links. A link to the original wouldn't do: programs read the targets of links such
+/// as `/etc/localtime`, and a relative target would lead elsewhere.
+///
+/// The copy looks like a link that the node has made, and the machine's may change. So `record` gets a second
+/// copy, by which [`make_way`] knows the first.
+fn copy_link(link: &Path, copy: &Path, record: Option<&Path>) -> io::Result<()> {
+    let target = link.read_link()?;
+    if let Some(record) = record {
+        record.parent().map(fs::create_dir_all).transpose()?;
+        symlink(&target, record)?;
     }
+    symlink(target, copy)
+}
+
+/// Removes the link or the mount point that an earlier [`cover_with`] has left, with its `record`.
+/// Returns false if the node has put something of its own there.
+fn make_way(path: &Path, to_original: &Path, record: Option<&Path>) -> io::Result<bool> {
+    let is_free = match path.symlink_metadata() {
+        Err(_) => true,
+        Ok(found) if found.is_symlink() => {
+            let target = path.read_link()?;
+            let recorded = record.and_then(|record| record.read_link().ok());
+            let is_ours = target == to_original || recorded == Some(target);
+            if is_ours {
+                fs::remove_file(path)?;
+            }
+            is_ours
+        }
+        Ok(found) => found.is_dir() && fs::remove_dir(path).is_ok(),
+    };
+    if let Some(record) = record.filter(|record| record.is_symlink()) {
+        fs::remove_file(record)?;
+    }
+    Ok(is_free)
 }
 
 /// Returns a copy of the directory's mounts, which stays usable when the directory is covered.
@@ -106,7 +140,7 @@ pub fn attach(tree: &OwnedFd, target: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Path, cover, fs, symlink, within};
+    use super::{Path, cover, cover_with, fs, symlink, within};
     use std::io::{Read as _, Write as _};
     use std::process::{Command, Stdio};
 
@@ -142,5 +176,59 @@ mod tests {
         let seen = node.wait_with_output().unwrap().stdout;
         linked.unwrap();
         assert_eq!(String::from_utf8_lossy(&seen), "own etc/hosts etc/ssl/ca ");
+    }
+
+    #[test]
+    fn as_root_a_nodes_own_links_last_and_the_others_follow_the_machine() {
+        let root = tempfile::tempdir().unwrap();
+        let [etc, lasting] = ["etc", "lasting"].map(|name| root.path().join(name));
+        let link = |target: &str, path: &Path| {
+            disk::remove_file(path).unwrap();
+            symlink(target, path).unwrap();
+        };
+        let start_node = || {
+            let mut node = Command::new("unshare");
+            node.args(["--mount", "--propagation=private", "sh", "-c", "echo; read -r _"]);
+            let mut node = node.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            node.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            let namespace = format!("/proc/{}/ns/mnt", node.id());
+            let covered = within(Path::new(&namespace), || {
+                cover_with(Some(&lasting), &etc, ".host", |_| true)
+            });
+            // Waiting closes the input, which ends the script.
+            node.wait().unwrap();
+            covered.unwrap();
+        };
+        fs::create_dir(&etc).unwrap();
+        for name in ["file", "becomes-link"] {
+            fs::write(etc.join(name), "").unwrap();
+        }
+        for name in ["link", "moves"] {
+            link("first", &etc.join(name));
+        }
+        start_node();
+
+        for name in ["file", "link", "later"] {
+            link("nodes", &lasting.join(name));
+        }
+        for name in ["link", "moves", "becomes-link", "later"] {
+            link("second", &etc.join(name));
+        }
+        for _ in 0..2 {
+            start_node();
+            for (name, target) in [
+                ("file", "nodes"),
+                ("link", "nodes"),
+                ("later", "nodes"),
+                ("moves", "second"),
+                ("becomes-link", "second"),
+            ] {
+                assert_eq!(
+                    lasting.join(name).read_link().unwrap(),
+                    Path::new(target),
+                    "{name}"
+                );
+            }
+        }
     }
 }
