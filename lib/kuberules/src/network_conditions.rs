@@ -1,6 +1,4 @@
 //! The conditions in which a node reports whether its network delivers. Kubernetes doesn't have them.
-//!
-//! The diagnosis of 0.3.0 knows neither ending, so an old fault doesn't look like the result of an upgrade.
 
 use std::fmt;
 

@@ -305,14 +305,11 @@ mod tests {
     #[test]
     fn an_incomplete_archive_is_refused() {
         let whole = saved(&["absent"]);
-        assert!(matches!(
-            Archive::from_bytes(whole.slice(..520)),
-            Err(Error::Tar(_))
-        ));
-        assert!(matches!(
-            Archive::from_bytes(whole.slice(..1024)),
-            Err(Error::Format)
-        ));
-        assert!(matches!(Archive::from_bytes(whole), Err(Error::Missing(_))));
+        std::assert_matches!(Archive::from_bytes(whole.slice(..520)).err(), Some(Error::Tar(_)));
+        std::assert_matches!(
+            Archive::from_bytes(whole.slice(..1024)).err(),
+            Some(Error::Format)
+        );
+        std::assert_matches!(Archive::from_bytes(whole).err(), Some(Error::Missing(_)));
     }
 }

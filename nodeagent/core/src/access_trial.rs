@@ -1,6 +1,8 @@
 //! Decides from the agent's own attempts whether pods reach their node's DNS server and the Service `kubernetes`.
 //!
 //! A failure counts only with proof that the server works, so a slow or restarting server has no verdict.
+//!
+//! The trial misses a rule that blocks only some API servers, or the node's own connections too.
 
 use k8s_openapi::api::core::v1::{Container, Service};
 use kuberules::built_in::DNS_MARK;
@@ -90,10 +92,10 @@ pub fn api_service_address(service: &Service) -> Option<SocketAddrV4> {
 /// Judges whether the connections of a pod and of its node to a Service were established.
 ///
 /// Each one goes to a random endpoint, and without a quorum, dead endpoints stay. So all must agree.
-pub fn judge_connections(address: Ipv4Addr, of_pod: &[bool], of_node: &[bool]) -> AccessAttempt {
-    if of_pod.contains(&true) {
+pub fn judge_connections(address: Ipv4Addr, from_pod: &[bool], from_node: &[bool]) -> AccessAttempt {
+    if from_pod.contains(&true) {
         AccessAttempt::Answered
-    } else if of_pod.len().min(of_node.len()) < SERVICE_CONNECTIONS || of_node.contains(&false) {
+    } else if from_pod.len().min(from_node.len()) < SERVICE_CONNECTIONS || from_node.contains(&false) {
         AccessAttempt::Inconclusive
     } else {
         AccessAttempt::Blocked(address)
@@ -231,7 +233,7 @@ mod tests {
 
     #[test]
     fn dead_api_servers_are_no_firewall() {
-        let judge = |of_pod: &[bool], of_node: &[bool]| judge_connections(ADDRESS, of_pod, of_node);
+        let judge = |from_pod: &[bool], from_node: &[bool]| judge_connections(ADDRESS, from_pod, from_node);
         assert_eq!(
             judge(&[false, false], &[true, true]),
             AccessAttempt::Blocked(ADDRESS)

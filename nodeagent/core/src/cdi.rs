@@ -84,8 +84,8 @@ pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpe
         let (kind, name) = id
             .split_once('=')
             .ok_or_else(|| CdiError::InvalidName(id.clone()))?;
-        let mut of_kind = specs.iter().filter(|spec| spec.kind == kind);
-        let found = of_kind.find_map(|spec| {
+        let mut same_kind = specs.iter().filter(|spec| spec.kind == kind);
+        let found = same_kind.find_map(|spec| {
             let mut devices = spec.devices.iter();
             Some((spec, devices.find(|device| device.name == name)?))
         });

@@ -39,7 +39,7 @@ pub struct CsiRecord {
     pub driver: String,
     #[serde(rename = "volumeHandle")]
     pub handle: String,
-    /// The name of the VolumeAttachment. Earlier releases left it out if the volume needs none.
+    /// The name of the VolumeAttachment. A stored record may lack it if the volume needs none.
     #[serde(rename = "attachmentID", default, skip_serializing_if = "String::is_empty")]
     pub attachment: String,
     /// `Persistent` or `Ephemeral`.
@@ -49,7 +49,7 @@ pub struct CsiRecord {
         skip_serializing_if = "String::is_empty"
     )]
     pub mode: String,
-    /// The name of the volume's directory in pods. Earlier releases wrote neither this nor the node.
+    /// The name of the volume's directory in pods. A stored record may lack this and the node.
     #[serde(rename = "specVolID", default)]
     pub name: String,
     #[serde(rename = "nodeName", default)]
@@ -191,7 +191,7 @@ impl CsiRecord {
         self.node == node && !self.mode.is_empty()
     }
 
-    /// Fills in what earlier releases didn't write.
+    /// Fills in what a stored record may lack.
     pub fn complete(&mut self, name: String, node: &str) {
         (self.name, self.node) = (name, node.to_owned());
         if self.mode.is_empty() {

@@ -157,17 +157,17 @@ mod tests {
 
     #[test]
     fn only_a_refusal_is_a_failure() {
-        let of_nft = |text: &str| Error::other(format!("nft failed with {text}"));
+        let nft_error = |text: &str| Error::other(format!("nft failed with {text}"));
         for (error, fails) in [
             // EOPNOTSUPP, for a kind of device that the kernel lacks, and ENOSYS.
             (Error::from_raw_os_error(95), true),
             (Error::from_raw_os_error(38), true),
-            (of_nft("exit status: 1; Error: syntax error"), true),
+            (nft_error("exit status: 1; Error: syntax error"), true),
             (
-                of_nft("exit status: 1; Error: Could not process rule: Operation not permitted"),
+                nft_error("exit status: 1; Error: Could not process rule: Operation not permitted"),
                 false,
             ),
-            (of_nft("signal: 9 (SIGKILL)"), false),
+            (nft_error("signal: 9 (SIGKILL)"), false),
             (ErrorKind::PermissionDenied.into(), false),
             (ErrorKind::NotFound.into(), false),
             (ErrorKind::TimedOut.into(), false),

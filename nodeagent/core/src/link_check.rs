@@ -2,6 +2,8 @@
 //!
 //! The tables only raise a suspicion, because a sandbox with its own kernel takes the address for itself.
 //! The port check confirms it with a connection. The rounds and the pace of warnings are the same.
+//!
+//! Nothing is restarted. Pods with the devices of a VM or a VPN aren't judged.
 
 use crate::port_check::{LONG_PAUSE, PAUSE, QUICK_CHECKS};
 use std::net::IpAddr;

@@ -7,27 +7,22 @@ use ipnet::IpNet;
 use nodeagent_network_core::Family;
 
 /// How the comments begin by which [`firewall_changes`] knows its rules.
-const OF_AGENT: &str = "--comment trireme-pods-";
+const AGENT_COMMENT: &str = "--comment trireme-pods-";
 
 /// Returns the input for `iptables-restore --noflush`, or `None` if nothing changes. `listing` is the output of
 /// `iptables -S`. Without a `subnet`, the cluster's rules are removed.
 pub fn local_firewall_changes(listing: &str, tag: &str, subnet: Option<IpNet>) -> Option<String> {
-    // The rules of release 0.3 have the bare tag.
-    let bare = format!(" --comment {tag} ");
-    let (old, others): (Vec<&str>, Vec<&str>) = listing.lines().partition(|line| line.contains(&bare));
     let own = format!("--comment {tag}-");
-    let renamed = others
-        .join("\n")
-        .replace(OF_AGENT, "--comment agent-")
-        .replace(&own, OF_AGENT);
+    let renamed = listing
+        .replace(AGENT_COMMENT, "--comment agent-")
+        .replace(&own, AGENT_COMMENT);
     let allowed = AllowedTraffic {
         pods: Vec::from_iter(subnet),
         ..AllowedTraffic::default()
     };
     let changes = firewall_changes(&renamed, Family::V4, &allowed).unwrap_or_default();
     let changes = changes.lines().filter(|line| line.starts_with('-'));
-    let removals = old.iter().map(|rule| rule.replacen("-A ", "-D ", 1));
-    let lines = Vec::from_iter(removals.chain(changes.map(|line| line.replace(OF_AGENT, &own))));
+    let lines: Vec<String> = changes.map(|line| line.replace(AGENT_COMMENT, &own)).collect();
     (!lines.is_empty()).then(|| format!("*filter\n{}\nCOMMIT\n", lines.join("\n")))
 }
 
@@ -57,12 +52,5 @@ mod tests {
             changes(&listing, "trireme_1", "").join("\n"),
             added.replace("-A ", "-D ")
         );
-    }
-
-    #[test]
-    fn the_rules_of_an_earlier_release_are_removed() {
-        let rule = "DOCKER-USER -s 10.200.0.0/24 -m comment --comment trireme_0 -j ACCEPT";
-        let listing = format!("-P FORWARD DROP\n-A {rule}");
-        assert_eq!(changes(&listing, "trireme_0", ""), [format!("-D {rule}")]);
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! Time is counted in rounds, which are 10 s apart. The diagnosis parses the warning and knows its pace
 //! (`apiserver/diagnosis/src/rules/refusals.rs`).
+//!
+//! A port without a listening socket is tried with a connection, because a sandboxed runtime or a service mesh may serve
+//! it without a visible one. An open port isn't checked again while the pod stays ready with the same containers.
+//! After a while, a port without any listener counts as optional if each of its Services works at another port.
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};

@@ -2,6 +2,9 @@
 //!
 //! A directory's name says what it is, so each step is one atomic rename within the volumes directory:
 //! `pvc-UID`, then `.deleted-NUMBER-pvc-UID`, then `.removing-pvc-UID`. Only the second name leads back.
+//!
+//! Data must outlive a mistake. So the agent reads the PersistentVolume itself before it deletes a directory, and
+//! then keeps the directory for a while.
 
 use crate::settings::{Headroom, Signal, Thresholds};
 use k8s_openapi::api::core::v1::PersistentVolume;

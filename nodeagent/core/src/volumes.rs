@@ -357,10 +357,10 @@ fn token_mode(model: &PodModel, owner: Option<u32>, mode: i32) -> i32 {
 }
 
 fn common_user(model: &PodModel) -> Option<u32> {
-    let of_pod = model.security_context().and_then(|security| security.run_as_user);
+    let pod_user = model.security_context().and_then(|security| security.run_as_user);
     let mut users = model.containers.iter().map(|container| {
         let own = container.spec.security_context.as_ref();
-        own.and_then(|own| own.run_as_user).or(of_pod)
+        own.and_then(|own| own.run_as_user).or(pod_user)
     });
     let first = users.next()??;
     let is_common = users.all(|user| user == Some(first));

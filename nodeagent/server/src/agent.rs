@@ -1,4 +1,7 @@
 //! Starts the node agent: obtains its credentials, then runs its watches, background tasks and endpoints.
+//!
+//! Of all pods, an agent watches only its own, so that a node's traffic doesn't grow with the cluster's pods. It gets
+//! all Services and EndpointSlices, because any pod may connect to any Service.
 
 use crate::endpoints;
 use crate::node::{self, Certificates, Purpose};
@@ -8,8 +11,8 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
-use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Writer};
-use nodeagent_core::{DnsRedirect, DnsSettings, Registries, trim_service};
+use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Store, Writer};
+use nodeagent_core::{DnsRedirect, DnsSettings, Registries, Reservations, trim_service};
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::NodeHost;
 use nodeagent_server_host::known_servers;
@@ -19,6 +22,7 @@ use nodeagent_server_network::disabled_parts;
 use nodeagent_server_network::network_policy::{self, OwnPods};
 use nodeagent_server_network::nftables::{Nft, RulesetSink};
 use nodeagent_server_network::service_proxy;
+use nodeagent_server_pods::migrations;
 use nodeagent_server_pods::pod::{self, PodManager};
 use nodeagent_server_pods::pod_resources;
 use nodeagent_server_pods::shutdown;
@@ -176,52 +180,73 @@ impl NodeAgent {
     }
 
     async fn serve(
-        self,
+        mut self,
         started: watch::Sender<Option<Running>>,
         cancel: CancellationToken,
     ) -> anyhow::Result<()> {
+        let service_rules = self.service_rules.take();
+        let nft = self.machine_network.take();
+        let start_permit = self.start_permit.take();
+        let sandbox_report = self.sandbox_report.take();
+
+        let prepared = self.host.prepare().await;
+        prepared.context("failed to prepare the machine for pods")?;
+        // Every node status contains the runtime's name, so wait for the runtime before reporting anything.
+        let runtime_name = wait_for_runtime(self.runtime.as_ref()).await;
+        let reserved = node::reserve(&self.config, self.host.as_ref(), nft.as_ref()).await;
+        let credentials = credentials(&self.config, &self.env).await?;
+        let (context, services) = self.connect(credentials.clone(), runtime_name, reserved).await?;
+        limit_pods(&context).await;
+
+        // Running pods need Services and DNS even while no API server responds, and the API server may be a static
+        // pod. So all that pods need starts before the node is registered.
+        let mut tasks = Tasks::new(Arc::clone(&context));
+        tasks.rotate_certificate(credentials);
+        let slices = tasks.serve_network(service_rules.clone(), nft.clone());
+        // Pods may wait for devices, so this precedes them.
+        tasks.supervise("device plugin registry", plugins::serve_device_plugins);
+        migrations::link_logs(&context).await;
+        let manager = Arc::new(PodManager::new(Arc::clone(&context)));
+        started.send_replace(Some((Arc::clone(&context), Arc::clone(&manager))));
+        let own_pods = tasks.run_pods(&manager, services, service_rules, cancel.clone());
+
+        node::register(&context).await;
+        context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
+        // The watch ends when this informer is dropped.
+        let own_node = tasks.report_node(sandbox_report);
+        tasks.maintain_node(&manager, slices, nft.as_ref());
+        tasks.publish_pods(&manager, own_pods, cancel);
+        if let Some(permit) = start_permit {
+            own_node.synced().await;
+            drop(permit);
+        }
+        tasks.first_end().await
+    }
+
+    /// Connects to the API servers, and builds the state that all tasks share. No server has to respond.
+    async fn connect(
+        self,
+        credentials: Credentials,
+        runtime_name: String,
+        reserved: watch::Sender<Reservations>,
+    ) -> anyhow::Result<(Arc<Context>, Informer<Service>)> {
         let Self {
             config,
             env,
             runtime,
             host,
-            service_rules,
-            machine_network,
             images,
             registries,
             client_layer,
-            start_permit,
-            sandbox_report,
+            ..
         } = self;
-        host.prepare()
-            .await
-            .context("failed to prepare the machine for pods")?;
-        // Every node status contains the runtime's name, so wait for the runtime before reporting anything.
-        let health = loop {
-            match runtime.health().await {
-                Ok(health) => break health,
-                Err(error) => {
-                    tracing::debug!(%error, "waiting for the container runtime");
-                    sleep(RUNTIME_POLL_INTERVAL).await;
-                }
-            }
-        };
-        let reserved = node::reserve(&config, host.as_ref(), machine_network.as_ref()).await;
-        let secure = config.ca_pem.is_some();
-        let credentials = if secure {
-            Credentials::Certificate(node::client_identity(&config, &env).await?)
-        } else {
-            config
-                .token
-                .clone()
-                .map_or(Credentials::Anonymous, Credentials::Token)
-        };
-        let api = config.api_client(credentials.clone());
-        let connections = Arc::new(Connections::new(&env, api, client_layer)?);
-        match host
-            .load_state(&known_servers::replaced_stores(&config.data_dir))
-            .await
-        {
+        let connections = Arc::new(Connections::new(
+            &env,
+            config.api_client(credentials),
+            client_layer,
+        )?);
+        let replaced_stores = known_servers::replaced_stores(&config.data_dir);
+        match host.load_state(&replaced_stores).await {
             Ok(ids) => connections
                 .servers()
                 .replaced_stores()
@@ -235,10 +260,10 @@ impl NodeAgent {
             .unwrap_or_default();
         let status_due = Arc::new(Notify::new());
         let data_dir = &config.data_dir;
-        let context = Arc::new(Context {
+        let context = Context {
             recorder: EventRecorder::new(client.clone(), &env, "kubelet", Some(&config.node_name)),
             objects: Objects::new(&connections, &env),
-            connections: Arc::clone(&connections),
+            connections,
             services: services.store().clone(),
             host_facts: host.facts().await,
             own_node: OwnNode::load(host.as_ref()).await,
@@ -247,7 +272,7 @@ impl NodeAgent {
                 cluster_domain: config.cluster_domain.clone(),
                 node: resolv,
             }),
-            runtime_name: health.name,
+            runtime_name,
             pulls: Semaphore::new(PARALLEL_PULLS),
             image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
@@ -270,179 +295,253 @@ impl NodeAgent {
             registries,
             runtime,
             host,
-            client: client.clone(),
+            client,
             config,
-            env: env.clone(),
-        });
-        let shared = || Arc::clone(&context);
-        let root = &context.config.cgroup_root;
-        if let Err(error) = context.host.limit_pods(root, context.pod_limits()).await {
-            tracing::warn!(%error, "failed to limit the pods' cgroup; pods can use the resources that are reserved for the system");
+            env,
+        };
+        Ok((Arc::new(context), services))
+    }
+}
+
+/// Returns the runtime's name once it responds.
+async fn wait_for_runtime(runtime: &dyn Runtime) -> String {
+    loop {
+        match runtime.health().await {
+            Ok(health) => return health.name,
+            Err(error) => {
+                tracing::debug!(%error, "waiting for the container runtime");
+                sleep(RUNTIME_POLL_INTERVAL).await;
+            }
         }
-        let mut tasks: TaskSet<anyhow::Result<()>> = TaskSet::default();
-        let rotated = context.config.identity.is_none() && secure;
-        if let (true, Credentials::Certificate(identity)) = (rotated, credentials) {
-            let certificates = Certificates::new(&context.config, &env, Purpose::Client);
-            let client = client.clone();
-            let context = shared();
-            tasks.spawn(async move {
-                let renewed = Notify::new();
-                let replace = |identity: &trireme_tls::Identity| {
-                    // The publication shares this task, so it runs only after the certificate is stored.
-                    renewed.notify_one();
-                    if let Err(error) =
-                        connections.replace_credentials(Credentials::Certificate(identity.clone()))
-                    {
-                        tracing::error!(
-                            error = &error as &dyn Error,
-                            "failed to switch to the new client certificate"
-                        );
-                    }
-                };
-                let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);
-                tokio::join!(
-                    tasks::supervise("certificate rotation", rotate),
-                    node::keep_published(&context, &renewed)
-                );
-                Ok(())
-            });
-        }
-        // Start the watches for Services and DNS before the node is registered, because running pods need
-        // both even while no API server responds.
-        let slices = service_proxy::watch_slices(&client, &env);
-        if let Some(sink) = service_rules.clone() {
-            tasks.spawn(supervised(
-                "list of disabled parts",
-                shared(),
-                disabled_parts::follow,
-            ));
-            let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
-            tasks.spawn(forever(proxy));
-        }
-        let probed = machine_network.is_some().then(|| slices.store().clone());
-        // A node in a user namespace redirects queries by NAT, and doesn't try that path.
-        let tries_access = machine_network.as_ref().map(Nft::dns_redirect) == Some(DnsRedirect::Stateless);
-        if let Some(nft) = machine_network {
-            tasks.spawn(forever(node::reconcile_machine_network(shared(), nft.clone())));
-            tasks.spawn(supervised("server lookup", shared(), node::reserve_new_servers));
-            tasks.spawn(supervised(
-                "name server update",
-                shared(),
-                node::watch_name_servers,
-            ));
-            tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone(), nft)));
-        }
-        let endpoint_slices = slices.store().clone();
-        // The task that watches the API servers also keeps the EndpointSlice informer alive for
-        // the other tasks.
-        let input = (shared(), Arc::new(slices));
-        tasks.spawn(supervised("server list", input, |(context, slices)| {
-            watch_api_servers(context, slices)
-        }));
-        // Start the plugin registry before any pod, because pods may wait for devices.
-        tasks.spawn(supervised(
-            "device plugin registry",
-            shared(),
-            plugins::serve_device_plugins,
+    }
+}
+
+async fn credentials(config: &NodeAgentConfig, env: &Env) -> anyhow::Result<Credentials> {
+    if config.ca_pem.is_some() {
+        return Ok(Credentials::Certificate(
+            node::client_identity(config, env).await?,
         ));
-        pod::adopt_logs(&context).await;
-        let manager = Arc::new(PodManager::new(shared()));
-        started.send_replace(Some((Arc::clone(&context), Arc::clone(&manager))));
-        let running = || (shared(), Arc::clone(&manager));
-        let bound = format!("spec.nodeName={}", context.config.node_name);
+    }
+    Ok(config
+        .token
+        .clone()
+        .map_or(Credentials::Anonymous, Credentials::Token))
+}
+
+async fn limit_pods(context: &Context) {
+    let root = &context.config.cgroup_root;
+    if let Err(error) = context.host.limit_pods(root, context.pod_limits()).await {
+        tracing::warn!(%error, "failed to limit the pods' cgroup; pods can use the resources that are reserved for the system");
+    }
+}
+
+/// The agent's background tasks. Dropping this ends them.
+struct Tasks {
+    context: Arc<Context>,
+    set: TaskSet<anyhow::Result<()>>,
+}
+
+impl Tasks {
+    fn new(context: Arc<Context>) -> Self {
+        Self {
+            context,
+            set: TaskSet::default(),
+        }
+    }
+
+    fn context(&self) -> Arc<Context> {
+        Arc::clone(&self.context)
+    }
+
+    /// Starts a task that starts again after a panic.
+    fn supervise<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        unit: &'static str,
+        start: impl Fn(Arc<Context>) -> F + Send + 'static,
+    ) {
+        self.set.spawn(supervised(unit, self.context(), start));
+    }
+
+    /// Like [`Self::supervise`], for a task that looks at the node's pods.
+    fn supervise_with_pods<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        unit: &'static str,
+        pods: &Arc<PodManager>,
+        start: impl Fn(Arc<Context>, Arc<PodManager>) -> F + Send + 'static,
+    ) {
+        let pods = Arc::clone(pods);
+        self.supervise(unit, move |context| start(context, Arc::clone(&pods)));
+    }
+
+    /// Starts a task that supervises itself.
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.set.spawn(async {
+            task.await;
+            Ok(())
+        });
+    }
+
+    /// Renews the node's client certificate, unless the configuration has provided it.
+    fn rotate_certificate(&mut self, credentials: Credentials) {
+        let context = self.context();
+        let (Credentials::Certificate(identity), None) = (credentials, &context.config.identity) else {
+            return;
+        };
+        let certificates = Certificates::new(&context.config, &context.env, Purpose::Client);
+        self.spawn(async move {
+            let renewed = Notify::new();
+            let replace = |identity: &trireme_tls::Identity| {
+                // The publication shares this task, so it runs only after the certificate is stored.
+                renewed.notify_one();
+                let credentials = Credentials::Certificate(identity.clone());
+                if let Err(error) = context.connections.replace_credentials(credentials) {
+                    tracing::error!(
+                        error = &error as &dyn Error,
+                        "failed to switch to the new client certificate"
+                    );
+                }
+            };
+            let rotate = || certificates.rotate(&context.client, Some(identity.clone()), replace);
+            tokio::join!(
+                tasks::supervise("certificate rotation", rotate),
+                node::keep_published(&context, &renewed)
+            );
+        });
+    }
+
+    /// Starts the service proxy, DNS and the upkeep of the machine's network. Returns their EndpointSlices.
+    fn serve_network(
+        &mut self,
+        service_rules: Option<Arc<dyn RulesetSink>>,
+        nft: Option<Nft>,
+    ) -> Store<EndpointSlice> {
+        let informer = Arc::new(service_proxy::watch_slices(
+            &self.context.client,
+            &self.context.env,
+        ));
+        let slices = informer.store().clone();
+        if let Some(sink) = service_rules {
+            self.supervise("list of disabled parts", disabled_parts::follow);
+            self.spawn(service_proxy::proxy_services(
+                self.context(),
+                slices.clone(),
+                sink,
+            ));
+        }
+        if let Some(nft) = nft {
+            self.spawn(node::reconcile_machine_network(self.context(), nft.clone()));
+            self.supervise("server lookup", node::reserve_new_servers);
+            self.supervise("name server update", node::watch_name_servers);
+            self.spawn(cluster_dns::serve(self.context(), slices.clone(), nft));
+        }
+        // This task also keeps the informer alive for the others.
+        self.supervise("server list", move |context| {
+            watch_api_servers(context, Arc::clone(&informer))
+        });
+        slices
+    }
+
+    /// Runs the pods that are bound to the node and its static ones, under their NetworkPolicies.
+    fn run_pods(
+        &mut self,
+        manager: &Arc<PodManager>,
+        services: Informer<Service>,
+        service_rules: Option<Arc<dyn RulesetSink>>,
+        cancel: CancellationToken,
+    ) -> OwnPods {
         let selection = watcher::Config {
             page_size: None,
             ..watcher::Config::default()
         };
-        let pods = Informer::new(Api::all(client.clone()), selection.fields(&bound), &env);
-        let mirrors = pods.store().clone();
+        let selection = selection.fields(&format!("spec.nodeName={}", self.context.config.node_name));
+        let bound = Arc::new(Informer::new(
+            Api::all(self.context.client.clone()),
+            selection,
+            &self.context.env,
+        ));
         let manifests = Arc::new(Writer::default());
-        let statics = manifests.store().clone();
+        let own = OwnPods {
+            bound: bound.store().clone(),
+            statics: manifests.store().clone(),
+        };
         // Set up NetworkPolicy enforcement before any pod can start, so that containers wait for their rules.
         if let Some(sink) = service_rules {
-            let own = OwnPods {
-                bound: pods.store().clone(),
-                statics: statics.clone(),
-            };
-            tasks.spawn(forever(network_policy::enforce(shared(), sink, own)));
+            self.spawn(network_policy::enforce(self.context(), sink, own.clone()));
         }
-        // Read static pods before the node is registered, because the API server may be one of them.
-        tasks.spawn(supervised(
-            "manifest reader",
-            (running(), manifests),
-            |((context, pods), manifests)| pod::watch_manifests(context, pods, manifests),
-        ));
-        let pods = Arc::new(pods);
+        self.supervise_with_pods("manifest reader", manager, move |context, manager| {
+            pod::watch_manifests(context, manager, Arc::clone(&manifests))
+        });
+        let statics = own.statics.clone();
         let services = Arc::new(services);
-        let stop = cancel.clone();
-        tasks.spawn(supervised(
-            "pod manager",
-            (Arc::clone(&manager), statics.clone()),
-            move |(manager, statics)| {
-                manager.run(Arc::clone(&pods), statics, Arc::clone(&services), stop.clone())
-            },
-        ));
-        tasks.spawn(supervised("log rotation", running(), |(context, pods)| {
-            pod::rotate_logs(context, pods)
-        }));
-        node::register(&context).await;
-        context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
-        let own = watcher::Config::default().fields(&format!("metadata.name={}", context.config.node_name));
-        // This informer has only the agent's own Node. It lives until this function returns.
-        let nodes: Informer<Node> = Informer::new(Api::all(client), own, &env);
-        tasks.spawn(supervised("lease renewal", shared(), node::renew_lease));
-        let input = (shared(), nodes.store().clone());
-        tasks.spawn(supervised("node status", input, |(context, nodes)| {
-            node::report_status(context, nodes)
-        }));
-        tasks.spawn(supervised("sandbox trial", shared(), move |context| {
+        self.supervise_with_pods("pod manager", manager, move |_, manager| {
+            manager.run(
+                Arc::clone(&bound),
+                statics.clone(),
+                Arc::clone(&services),
+                cancel.clone(),
+            )
+        });
+        self.supervise_with_pods("log rotation", manager, pod::rotate_logs);
+        own
+    }
+
+    /// Starts the heartbeat, the status and the trials that decide whether the node is ready.
+    /// Returns the informer of the agent's own Node.
+    fn report_node(&mut self, sandbox_report: Option<node::SandboxReport>) -> Informer<Node> {
+        let own =
+            watcher::Config::default().fields(&format!("metadata.name={}", self.context.config.node_name));
+        let informer = Informer::new(Api::all(self.context.client.clone()), own, &self.context.env);
+        self.supervise("lease renewal", node::renew_lease);
+        let nodes = informer.store().clone();
+        self.supervise("node status", move |context| {
+            node::report_status(context, nodes.clone())
+        });
+        self.supervise("sandbox trial", move |context| {
             node::try_sandboxes(context, sandbox_report.clone())
-        }));
-        tasks.spawn(supervised("disk trial", shared(), node::try_disks));
-        tasks.spawn(supervised("CSI maintenance", shared(), pod::maintain_csi_drivers));
-        tasks.spawn(supervised("host port report", shared(), node::report_host_ports));
-        tasks.spawn(supervised("plugin registry", shared(), plugins::watch_plugins));
-        tasks.spawn(supervised(
-            "pod resources server",
-            running(),
-            |(context, pods)| pod_resources::serve(context, pods),
-        ));
-        tasks.spawn(supervised("route update", shared(), move |context| {
+        });
+        self.supervise("disk trial", node::try_disks);
+        informer
+    }
+
+    /// Starts the upkeep of drivers, routes, images and volumes, and the checks of pods' networks.
+    fn maintain_node(&mut self, manager: &Arc<PodManager>, slices: Store<EndpointSlice>, nft: Option<&Nft>) {
+        self.supervise("CSI maintenance", pod::maintain_csi_drivers);
+        self.supervise("host port report", node::report_host_ports);
+        self.supervise("plugin registry", plugins::watch_plugins);
+        self.supervise_with_pods("pod resources server", manager, pod_resources::serve);
+        // Only a real machine probes its peers.
+        let probed = nft.is_some().then(|| slices.clone());
+        self.supervise("route update", move |context| {
             node::sync_pod_routes(context, probed.clone())
-        }));
-        tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
-            node::run_housekeeping(context, pods)
-        }));
-        if context.config.simulated.is_none() {
-            tasks.spawn(supervised("volume retention", running(), |(context, pods)| {
-                pod::provisioned::maintain(context, pods)
-            }));
-            tasks.spawn(supervised("port check", running(), move |(context, pods)| {
-                pod::check_ports(context, pods, endpoint_slices.clone())
-            }));
+        });
+        self.supervise_with_pods("housekeeping", manager, node::run_housekeeping);
+        if self.context.config.simulated.is_none() {
+            self.supervise_with_pods("volume retention", manager, pod::provisioned::maintain);
+            self.supervise_with_pods("port check", manager, move |context, manager| {
+                pod::check_ports(context, manager, slices.clone())
+            });
         }
-        if tries_access {
-            tasks.spawn(supervised("DNS trial", running(), |(context, pods)| {
-                node::try_dns(context, pods)
-            }));
-            tasks.spawn(supervised("API Service trial", running(), |(context, pods)| {
-                node::try_api_service(context, pods)
-            }));
+        // A node in a user namespace redirects queries by NAT, and doesn't try that path.
+        if nft.map(Nft::dns_redirect) == Some(DnsRedirect::Stateless) {
+            self.supervise_with_pods("DNS trial", manager, node::try_dns);
+            self.supervise_with_pods("API Service trial", manager, node::try_api_service);
         }
-        let (served, pods) = running();
-        tasks.spawn(tasks::supervise("HTTPS server", move || {
-            endpoints::serve(Arc::clone(&served), Arc::clone(&pods), cancel.clone())
+    }
+
+    /// Serves the pods' logs and streams, and shows the static ones in the API.
+    fn publish_pods(&mut self, manager: &Arc<PodManager>, own: OwnPods, cancel: CancellationToken) {
+        let (context, pods) = (self.context(), Arc::clone(manager));
+        self.set.spawn(tasks::supervise("HTTPS server", move || {
+            endpoints::serve(Arc::clone(&context), Arc::clone(&pods), cancel.clone())
         }));
-        tasks.spawn(supervised(
-            "mirror pod update",
-            running(),
-            move |(context, pods)| pod::sync_mirror_pods(context, pods, statics.clone(), mirrors.clone()),
-        ));
-        if let Some(permit) = start_permit {
-            nodes.synced().await;
-            drop(permit);
-        }
-        match tasks.join_next().await {
+        self.supervise_with_pods("mirror pod update", manager, move |context, manager| {
+            pod::sync_mirror_pods(context, manager, own.statics.clone(), own.bound.clone())
+        });
+    }
+
+    /// Waits until a task ends, which ends the agent.
+    async fn first_end(mut self) -> anyhow::Result<()> {
+        match self.set.join_next().await {
             Some(Ok(result)) => result,
             Some(Err(error)) => Err(error).context("a task of the node agent ended unexpectedly"),
             None => Ok(()),
@@ -484,11 +583,6 @@ async fn keep_replaced_stores(context: &Context) {
             tracing::warn!(%error, "failed to save the list of replaced stores");
         }
     }
-}
-
-async fn forever(task: impl Future<Output = ()>) -> anyhow::Result<()> {
-    task.await;
-    Ok(())
 }
 
 #[cfg(test)]

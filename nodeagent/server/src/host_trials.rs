@@ -2,6 +2,8 @@
 //!
 //! The trials run on threads with their own network or mount namespace, which ends with them. The kernel keeps
 //! the modules that it has loaded for them.
+//!
+//! A machine is tried, and not compared with version numbers, because distributions backport features and omit modules.
 
 use netlink::{Change, Kernel, LinkKind, Mac};
 pub use nodeagent_core::{Distribution, HostFeature, HostVerdict, PodLinks};

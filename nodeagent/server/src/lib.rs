@@ -15,12 +15,14 @@ mod agent;
 mod endpoints;
 pub mod host_trials;
 mod linux_node;
+mod migrations;
 mod node;
 pub mod private_directory;
 mod simulated;
 
 pub use agent::NodeAgent;
 pub use linux_node::{DATA_ON_HOST, OWN_PATHS, SHARED_IMAGES, run_on_linux};
+pub use migrations::check_takeover;
 pub use node::{Purpose as CertificatePurpose, SandboxReport, harm_of_change};
 pub use nodeagent_core::local_firewall_changes;
 pub use nodeagent_core::{

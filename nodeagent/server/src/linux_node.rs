@@ -1,12 +1,14 @@
 //! Runs a node on this Linux machine: the agent, with its own containerd or the machine's runtime.
 
 use crate::NodeAgent;
+use crate::migrations::check_takeover;
 use crate::node::SandboxReport;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::{Cgroups, LinuxHost, NodeHost as _, protect_directories};
+use nodeagent_server_host::migrations::route_new_pods;
 use nodeagent_server_host::tasks;
 use nodeagent_server_host::{daemon, foreign_files, known_servers, programs, registries};
 use nodeagent_server_network::{disabled_parts, network_policy};
@@ -38,7 +40,8 @@ pub const SHARED_IMAGES: &str = ".images";
 /// [`NodeAgent::run`].
 ///
 /// # Errors
-/// When the registry settings are invalid, containerd can't be started, or [`NodeAgent::run`] fails.
+/// When [`check_takeover`] refuses the node, the registry settings are invalid,
+/// containerd can't be started, or [`NodeAgent::run`] fails.
 pub fn run_on_linux(
     config: NodeAgentConfig,
     env: Env,
@@ -46,6 +49,8 @@ pub fn run_on_linux(
     cancel: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
+        // This comes first, so that a refused upgrade can be rolled back.
+        check_takeover(&config).await?;
         let host = LinuxHost::new(&config, &env);
         let data_dir = config.data_dir.clone();
         live(config, env, report, cancel).await?;
@@ -114,6 +119,7 @@ async fn live(
     config.containerd.applies_se_linux = se_linux.context("failed to set up SELinux for containerd")?;
     let containerd = Containerd::new(&mut config, settings.clone(), protected.is_ok());
     let containerd = containerd.context("failed to configure containerd")?;
+    route_new_pods(&config).context("failed to convert the CNI configuration")?;
     let mut runtime =
         CriRuntime::new(&config.runtime_socket()).with_snapshotter(config.containerd.snapshotter);
     if let Some(data) = std::env::var_os(DATA_ON_HOST) {
@@ -178,6 +184,7 @@ async fn on_external_runtime(
     let Some(name) = cancel.run_until_cancelled(adopting).await else {
         return Ok(());
     };
+    route_new_pods(&config).context("failed to convert the CNI configuration")?;
     let Some(importer) = Importer::for_runtime(&name, config.runtime_socket()) else {
         tracing::info!(
             "{name} must pull all images: the agent can import images only into containerd and CRI-O"

@@ -47,8 +47,8 @@ pub const TABLE: &str = "trireme-policies";
 pub struct PolicyInput {
     pub node_name: String,
     pub families: Vec<Family>,
-    /// The bridge of the built-in network, which may have no ports. `None` if the cluster uses a third-party CNI plugin.
-    pub bridge: Option<&'static str>,
+    /// Whether pods are in the built-in network, and not in that of a third-party CNI plugin.
+    pub has_built_in_network: bool,
     /// The node-local name servers.
     pub dns: Vec<IpAddr>,
     /// The sandboxes on this node. If two have the same address, the first one owns it.
@@ -120,8 +120,9 @@ pub fn plan(input: &PolicyInput) -> PolicyPlan {
     if !input.has_policies() {
         plan.text
             .extend(input.families.iter().map(|family| removal(family.header())));
-        plan.text
-            .extend(input.bridge.map(|_| removal(routed::BOTH_FAMILIES)));
+        if input.has_built_in_network {
+            plan.text.push_str(&removal(routed::BOTH_FAMILIES));
+        }
         return plan;
     }
     let mut local = input.local.clone();
@@ -135,7 +136,9 @@ pub fn plan(input: &PolicyInput) -> PolicyPlan {
     for family in &input.families {
         table::write(&mut plan, input, &selection, *family);
     }
-    plan.text.extend(input.bridge.map(|_| routed::table(&local)));
+    if input.has_built_in_network {
+        plan.text.push_str(&routed::table(&local));
+    }
     plan.text.push_str(&bridge::table(&selection));
     plan
 }

@@ -252,8 +252,8 @@ impl Reservations {
         }
         let may_be_node =
             is_external && self.nodes.is_none() && !self.is_unreserved(frontend.address, frontend.port);
-        let of_unknown_node = owner_on_every_node(frontend).filter(|_| may_be_node);
-        self.port_owner(frontend).or(of_unknown_node)
+        let owner_on_unknown_node = owner_on_every_node(frontend).filter(|_| may_be_node);
+        self.port_owner(frontend).or(owner_on_unknown_node)
     }
 
     /// Returns whose traffic a route to the pod CIDR `range` would take.

@@ -27,7 +27,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 /// The device that has the node's own address in its pod range, also while there is no pod.
-/// Only a node that an earlier release has set up attaches pods to it.
+/// It is a bridge without ports, because pods are routed.
 pub const POD_BRIDGE: &str = "cni0";
 /// The overlay's VXLAN device.
 pub const OVERLAY: &str = "trireme-pods";
@@ -312,7 +312,7 @@ mod tests {
             ];
             Arc::make_mut(&mut nodes[0]).metadata.annotations =
                 Some([(super::OVERLAY_ANNOTATION.to_owned(), value.to_owned())].into());
-            let of_b = RouteOrigin {
+            let node_b = RouteOrigin {
                 address: [10, 0, 0, 2].into(),
                 uplink: Uplink {
                     subnets: vec!["10.0.0.2/24".parse().expect("a link")],
@@ -320,7 +320,7 @@ mod tests {
                 },
                 ..origin(Some("b"))
             };
-            for origin in [origin(Some("a")), origin(None), of_b] {
+            for origin in [origin(Some("a")), origin(None), node_b] {
                 assert_eq!(plan(&nodes, &origin).uses_overlay(), expected, "{value}");
             }
         }
@@ -397,7 +397,7 @@ mod tests {
     #[test]
     fn a_harmful_pod_cidr_is_refused_on_every_machine_including_its_own() {
         for pods in ["10.244", "10.160"] {
-            let of_b = ["2.0/24", "2.128/25", "0.0/20"].map(|end| format!("{pods}.{end}"));
+            let ranges_of_b = ["2.0/24", "2.128/25", "0.0/20"].map(|end| format!("{pods}.{end}"));
             let others = [
                 "10.0.0.128/25",
                 "10.7.0.0/24",
@@ -408,8 +408,11 @@ mod tests {
                 "0.0.0.0/0",
                 "64.0.0.0/3",
             ];
-            for range in of_b.iter().map(String::as_str).chain(others) {
-                let nodes = by_age([node("b", &of_b[0], "10.9.0.2"), node("a", range, "10.0.0.200")]);
+            for range in ranges_of_b.iter().map(String::as_str).chain(others) {
+                let nodes = by_age([
+                    node("b", &ranges_of_b[0], "10.9.0.2"),
+                    node("a", range, "10.0.0.200"),
+                ]);
                 for name in [None, Some("a"), Some("c")] {
                     let plan = plan(&nodes, &origin(name));
                     assert_eq!(Vec::from_iter(plan.unreachable.keys()), ["a"], "{range}");

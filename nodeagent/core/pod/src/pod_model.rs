@@ -95,11 +95,11 @@ impl PodContainer {
         }
     }
 
-    pub(crate) fn restart_policy(&self, of_pod: RestartPolicy) -> RestartPolicy {
+    pub(crate) fn restart_policy(&self, pod_policy: RestartPolicy) -> RestartPolicy {
         self.spec
             .restart_policy
             .as_deref()
-            .map_or(of_pod, parse_restart_policy)
+            .map_or(pod_policy, parse_restart_policy)
     }
 
     /// Whether the whole pod is restarted after a container ended with `exit_code`.
@@ -289,8 +289,8 @@ impl PodModel {
     /// Returns `deletionGracePeriodSeconds` if it is set, and otherwise the spec's
     /// `terminationGracePeriodSeconds`.
     pub fn grace_period_seconds(&self) -> i64 {
-        let of_spec = || self.pod.spec.as_ref()?.termination_grace_period_seconds;
-        let seconds = self.pod.metadata.deletion_grace_period_seconds.or_else(of_spec);
+        let from_spec = || self.pod.spec.as_ref()?.termination_grace_period_seconds;
+        let seconds = self.pod.metadata.deletion_grace_period_seconds.or_else(from_spec);
         seconds.unwrap_or(30).clamp(0, MAX_GRACE_SECONDS)
     }
 

@@ -337,8 +337,8 @@ impl PodState {
                 }
             }
         }
-        let of_containers = self.containers.values_mut().filter_map(|c| c.waiting.as_mut());
-        let waits = of_containers.chain(&mut self.sandbox_waiting);
+        let container_waits = self.containers.values_mut().filter_map(|c| c.waiting.as_mut());
+        let waits = container_waits.chain(&mut self.sandbox_waiting);
         for waiting in waits.chain(&mut self.resize_waiting) {
             if waiting.retry_at.duration_since(now) > MAX_RETRY_DELAY {
                 waiting.retry_at = now;

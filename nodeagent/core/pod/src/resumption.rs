@@ -1,4 +1,7 @@
 //! Decides which pods a restarted agent looks after while it reaches no API server.
+//!
+//! It restarts containers from the records that its predecessor has left in memory, but never on a guess: the pod may
+//! have been replaced on another node meanwhile. So a pod whose containers have stopped must be one that may run twice.
 
 use crate::observation::{ContainerState, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel, is_static};

@@ -1,7 +1,7 @@
 //! Cluster DNS without I/O: the records of Services and their endpoints, and the response to a query.
 //!
 //! Follows CoreDNS 1.14 (`plugin/kubernetes`) with kubeadm's Corefile, because programs rely on more than the
-//! specification "Kubernetes DNS-Based Service Discovery" says. The agent's README lists the differences.
+//! specification "Kubernetes DNS-Based Service Discovery" says. The manual lists the differences.
 //!
 //! Invariants:
 //! - A name that has only records of another type gets an empty response, never NXDOMAIN: resolvers query for

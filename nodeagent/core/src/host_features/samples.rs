@@ -1,6 +1,6 @@
 //! The rules that the agent would write for a small cluster.
 
-use nodeagent_network_core::{Family, LocalPod, POD_BRIDGE, PodPort, PolicyInput, plan_policies};
+use nodeagent_network_core::{Family, LocalPod, PodPort, PolicyInput, plan_policies};
 use nodeagent_services_core::{DnsRedirect, ProxySettings, Ruleset};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -76,7 +76,7 @@ pub fn sample_policy_rules(families: &[Family]) -> String {
     let input = PolicyInput {
         node_name: NODE.to_owned(),
         families: families.to_vec(),
-        bridge: Some(POD_BRIDGE),
+        has_built_in_network: true,
         dns: addresses(families, |family| format!("{}10", ranges(family).1)),
         local: vec![pod],
         policies: vec![object(policy)],

@@ -223,8 +223,7 @@ mod tests {
             resolve("volumeMounts", &[false], bound)
         };
         let source = disk("Managed").unwrap().source;
-        assert!(
-            matches!(source, PersistentSource::Csi(csi) if csi.driver == "disk.csi.azure.com" && csi.handle == "/7")
+        std::assert_matches!(source, PersistentSource::Csi(csi) if csi.driver == "disk.csi.azure.com" && csi.handle == "/7"
         );
         assert!(disk("Shared").unwrap_err().to_string().ends_with("not Shared"));
     }

@@ -48,9 +48,9 @@ pub(super) fn memory(
 
 fn huge_pages(model: &PodModel, medium: &str) -> Result<Medium, VolumeError> {
     let wanted = medium.strip_prefix("HugePages-").map(quantity::whole);
-    let of_containers = model.containers.iter().filter_map(|c| c.spec.resources.as_ref());
+    let container_resources = model.containers.iter().filter_map(|c| c.spec.resources.as_ref());
     let mut found = None;
-    for resources in of_containers.chain(model.own_resources()) {
+    for resources in container_resources.chain(model.own_resources()) {
         // The requests of a static pod may not have been defaulted from its limits.
         for (name, _) in resources.requests.iter().chain(&resources.limits).flatten() {
             if let Some(size) = name.strip_prefix("hugepages-").map(quantity::whole)

@@ -16,7 +16,7 @@ pub enum Relabeling {
 
 impl Relabeling {
     /// `is_provisioned` tells whether the built-in provisioner has made the volume.
-    /// Earlier releases made those as `hostPath` volumes.
+    /// Its stored PersistentVolume may have a `hostPath`.
     pub fn for_volume(volume: &Volume, mounted: &MountedVolume, is_provisioned: bool) -> Self {
         if volume.empty_dir.is_some() || has_files(volume) {
             return Self::Always;

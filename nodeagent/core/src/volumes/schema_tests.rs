@@ -8,7 +8,7 @@ use serde_json::{Value, from_value, json};
 use std::sync::Arc;
 
 /// The fields that are for others than the node.
-const OF_OTHERS: [&str; 15] = [
+const IGNORED_FIELDS: [&str; 15] = [
     // Validation allows only `v1`.
     "/fieldRef/apiVersion",
     // Controllers and the sidecars of CSI drivers read these.
@@ -75,7 +75,7 @@ fn ignored(schema: Schema<'_>, path: &str, places: &[(&Value, String)], resolve:
     for (field, inner) in schema.object().iter().flat_map(|object| object.fields()) {
         let name = &*field.json;
         let path = format!("{path}/{}", field.json);
-        if OF_OTHERS.iter().any(|end| path.ends_with(end)) {
+        if IGNORED_FIELDS.iter().any(|end| path.ends_with(end)) {
             continue;
         }
         let with = |(sample, at): &(&Value, String), value| {

@@ -45,7 +45,7 @@ pub const DATA_ENTRIES: &[&str] = &[
     "policy-scopes.json",
     "replaced-stores.json",
     "wireguard-peers.json",
-    // An interrupted write of an earlier release leaves one of these.
+    // Stored data may have these, from writes that were interrupted.
     "servers.next",
     "device-claims.next",
     "device-plugins.next",
@@ -340,7 +340,7 @@ impl NodeAgentConfig {
             eviction_max_pod_grace_seconds: 0,
             eviction_minimum_reclaim: Thresholds::NONE,
             eviction_pressure_transition: Duration::from_secs(300),
-            deleted_volume_retention: Duration::from_secs(24 * 3600),
+            deleted_volume_retention: Duration::from_hours(24),
             eviction_interval: Duration::from_secs(10),
             lease_renewal: Duration::from_secs(3),
             lease_renewal_adapts: true,

@@ -1,11 +1,9 @@
 //! The API servers that an agent has discovered, saved for its next start.
 
+use crate::migrations;
 use disk::Checkpoint;
 use std::io;
 use std::path::Path;
-
-/// Earlier releases wrote one address a line to this file. It stays as it is, for a rollback.
-const PLAIN: &str = "servers";
 
 pub fn file(data_dir: &Path) -> Checkpoint<Vec<String>> {
     Checkpoint::new(
@@ -28,45 +26,22 @@ pub fn load(data_dir: &Path) -> Vec<String> {
         tracing::warn!(%error, "failed to load the list of API servers");
         None
     });
-    saved.or_else(|| plain(data_dir)).unwrap_or_default()
+    saved
+        .or_else(|| migrations::plain_servers(data_dir))
+        .unwrap_or_default()
 }
 
-/// Empties the list. The file of an earlier release has no mark of its owner, so it stays; the
-/// empty list hides it.
+/// Empties the list. Removing the file would not do, because [`load`] would then read the plain list.
 pub fn forget(data_dir: &Path) -> io::Result<()> {
     let file = file(data_dir);
     crate::foreign_files::keep_state(&file)?;
     Ok(file.save(&Vec::new())?)
 }
 
-fn plain(data_dir: &Path) -> Option<Vec<String>> {
-    let path = data_dir.join(PLAIN);
-    read_plain(&path).unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "failed to load the list of API servers");
-        None
-    })
-}
-
-/// Reads the list of an earlier release. Returns `None` only if the file doesn't exist.
-fn read_plain(path: &Path) -> io::Result<Option<Vec<String>>> {
-    let Some(bytes) = disk::read(path)? else {
-        return Ok(None);
-    };
-    let text = String::from_utf8(bytes).map_err(io::Error::other)?;
-    let has_port = |line: &str| {
-        line.rsplit_once(':')
-            .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    };
-    let lines = text.lines().filter(|line| !line.is_empty());
-    if !lines.clone().all(has_port) {
-        return Err(io::Error::other("it is damaged, or isn't the agent's"));
-    }
-    Ok(Some(lines.map(str::to_owned).collect()))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{PLAIN, file, forget, load, read_plain};
+    use super::{file, forget, load};
+    use crate::migrations::PLAIN_SERVERS as PLAIN;
     use std::fs;
 
     #[test]
@@ -92,7 +67,5 @@ mod tests {
         forget(dir).unwrap();
         assert!(load(dir).is_empty());
         assert!(dir.join(PLAIN).exists() && dir.join("api-servers.json.replaced-1").exists());
-        fs::write(dir.join(PLAIN), "mail\nweb\n").unwrap();
-        assert!(read_plain(&dir.join(PLAIN)).is_err() && read_plain(dir).is_err());
     }
 }

@@ -11,6 +11,7 @@ pub mod host;
 pub mod known_servers;
 pub mod locks;
 pub mod metrics;
+pub mod migrations;
 pub mod programs;
 pub mod registries;
 pub mod se_linux;

@@ -16,7 +16,7 @@ use std::{fmt, io};
 /// ones, is searched first.
 const PLUGIN_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 /// Directories that are in root's `PATH`, but often not in other users'.
-const OF_ROOT: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
+const ROOT_PATH: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 /// The end of the path of the directory with the bundled containerd, its shim and runc.
 pub const BUNDLED_RUNTIME: &str = "lib/trireme/containerd";
 const PLUGINS: &str = "containernetworking-plugins";
@@ -167,9 +167,9 @@ pub(crate) fn is_executable(path: &Path) -> bool {
 
 fn search_path() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let of_root = OF_ROOT.iter().filter(|_| !rustix::process::geteuid().is_root());
+    let root_path = ROOT_PATH.iter().filter(|_| !rustix::process::geteuid().is_root());
     std::env::split_paths(&path)
-        .chain(of_root.map(PathBuf::from))
+        .chain(root_path.map(PathBuf::from))
         .collect()
 }
 

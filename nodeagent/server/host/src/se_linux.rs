@@ -116,10 +116,10 @@ mod tests {
         write("sys/fs/selinux/context", "");
         write("etc/selinux/config", "# SELINUXTYPE=mls\nSELINUXTYPE=default\n");
         assert_eq!(label(), None);
-        let of_policy = "etc/selinux/default/contexts/lxc_contexts";
-        write(of_policy, "file = \"u:r:a_t:s0\"\n");
+        let policy_file = "etc/selinux/default/contexts/lxc_contexts";
+        write(policy_file, "file = \"u:r:a_t:s0\"\n");
         assert_eq!(label(), None, "there is no type for processes");
-        write(of_policy, "process = \"u:r:p_t:s0\"\nfile = \"u:r:a_t:s0\"\n");
+        write(policy_file, "process = \"u:r:p_t:s0\"\nfile = \"u:r:a_t:s0\"\n");
         assert_eq!(label().as_deref(), Some("u:r:a_t:s0"));
         write(
             "usr/share/containers/selinux/contexts",

@@ -145,12 +145,12 @@ async fn report_mistakes(context: &Context, settings: &Store<ConfigMap>) -> ! {
     loop {
         let map = changes.recv().await.new.unwrap_or_default();
         let data = map.data.clone().unwrap_or_default();
-        let of_servers = Forwarding::default()
+        let server_problem = Forwarding::default()
             .update(&data)
             .first()
             .map(ToString::to_string);
-        let (_, of_names) = CustomNames::parse(&data, &context.config.cluster_domain);
-        match of_servers.or_else(|| of_names.first().map(ToString::to_string)) {
+        let (_, name_problems) = CustomNames::parse(&data, &context.config.cluster_domain);
+        match server_problem.or_else(|| name_problems.first().map(ToString::to_string)) {
             None => tracing::info!("using the DNS settings of the ConfigMap {NAMESPACE}/{DNS_NAME}"),
             Some(error) => {
                 tracing::warn!(%error, "failed to apply all of the ConfigMap {NAMESPACE}/{DNS_NAME}");

@@ -25,7 +25,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubeclient::Store;
 use kuberules::built_in::Part;
 use nodeagent_core::{
-    POD_BRIDGE, PodModel, PodObservation, PodPort, PolicyInput, PolicyPlan, Watched, bridge_rules_removal,
+    PodModel, PodObservation, PodPort, PolicyInput, PolicyPlan, Watched, bridge_rules_removal,
     exemption_rules, plan_policies, policy_rules_probe,
 };
 use nodeagent_server_host::tasks;
@@ -271,7 +271,7 @@ impl Writer {
         input.dns.dedup();
         input.node_name.clone_from(&config.node_name);
         input.families = config.families();
-        input.bridge = config.network_plugin.is_none().then_some(POD_BRIDGE);
+        input.has_built_in_network = config.network_plugin.is_none();
         let has_policies = input.has_policies();
         let is_bridged = input
             .local

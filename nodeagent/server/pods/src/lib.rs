@@ -2,6 +2,7 @@
 
 mod cdi;
 mod grpc_health;
+pub mod migrations;
 pub mod pod;
 pub mod pod_resources;
 pub mod shutdown;

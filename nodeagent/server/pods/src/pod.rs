@@ -30,7 +30,7 @@ mod worker;
 
 pub use action::without_ids;
 pub use directory::{has_two_disks, kubelet_pods, locate as locate_pod_file};
-pub use log_files::{adopt as adopt_logs, remove as remove_logs};
+pub use log_files::remove as remove_logs;
 pub use log_rotation::rotate_logs;
 pub use manager::PodManager;
 pub use manifests::watch_manifests;

@@ -19,6 +19,7 @@ mod without_cgroups;
 pub use images::{Preload, import_archive, preload, sync_images};
 pub use importer::Importer;
 
+use crate::migrations;
 use crate::runtime::{CriRuntime, Runtime as _};
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
@@ -124,17 +125,7 @@ impl Containerd {
     ) -> io::Result<Self> {
         let config_file = config.run_dir.join("containerd.toml");
         fs::create_dir_all(&config.run_dir)?;
-        let previous = disk::read(&config_file)?.unwrap_or_default();
-        // Earlier releases had a log file, which grew without limit on an in-memory file system.
-        if configuration::is_of_earlier_release(&previous) {
-            disk::remove_file(&config.run_dir.join("containerd.log"))?;
-        }
-        // An upgraded node keeps its private places until it boots again.
-        // A local node that an earlier release has started sees the host's directories.
-        if configuration::has_private_namespaces(&previous) {
-            config.containerd.shared_cni = None;
-            config.containerd.shares_namespaces = false;
-        }
+        migrations::remove_log(&config_file)?;
         cni_directories::prepare(config)?;
         let pid_file = config.run_dir.join(PID_FILE);
         foreign_files::keep(&pid_file, |old| old.iter().all(u8::is_ascii_digit))?;
@@ -336,27 +327,4 @@ fn surroundings() -> io::Result<Revision> {
         }
     }
     Ok(TRUST_STORES.into_iter().fold(revision, Revision::with_file))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Containerd, NodeAgentConfig, Registries, fs, watch};
-
-    #[test]
-    fn an_upgraded_node_keeps_its_private_places_until_it_boots_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let shares = || {
-            let mut config = NodeAgentConfig::new("n", [10, 0, 0, 1].into(), "/d".into(), dir.path().into());
-            config.containerd.shares_namespaces = true;
-            Containerd::new(&mut config, watch::channel(Registries::default()).1, true).unwrap();
-            config.containerd.shares_namespaces
-        };
-        assert!(shares());
-        fs::write(
-            dir.path().join("containerd.toml"),
-            "  netns_mounts_under_state_dir = true\n",
-        )
-        .unwrap();
-        assert!(!shares());
-    }
 }

@@ -86,7 +86,7 @@ fn program_directories(config: &NodeAgentConfig, with_bundle: bool) -> Vec<Equiv
 }
 
 fn directories_of(programs: impl IntoIterator<Item = PathBuf>, with_bundle: bool) -> Vec<Equivalence> {
-    let of_program = |program: PathBuf| {
+    let for_program = |program: PathBuf| {
         let directory = program.canonicalize().ok()?.parent()?.to_owned();
         if directory.ends_with(programs::BUNDLED_RUNTIME) {
             return with_bundle.then(|| (directory, "/usr/bin".into()));
@@ -95,7 +95,7 @@ fn directories_of(programs: impl IntoIterator<Item = PathBuf>, with_bundle: bool
         let is_mislabelled = MISLABELLED.iter().any(|end| directory.ends_with(end));
         is_mislabelled.then(|| (directory, "/usr/libexec/cni".into()))
     };
-    programs.into_iter().filter_map(of_program).collect()
+    programs.into_iter().filter_map(for_program).collect()
 }
 
 /// Follows links, because labels are looked up by a file's real path.
@@ -177,15 +177,15 @@ mod tests {
     #[test]
     fn only_paths_of_the_node_that_the_policy_lacks_get_a_line() {
         let mut config = config();
-        let of_pods = "/d/pods /var/lib/kubelet/pods\n/d/volumes /opt/local-path-provisioner\n";
+        let pod_lines = "/d/pods /var/lib/kubelet/pods\n/d/volumes /opt/local-path-provisioner\n";
         assert_eq!(
             with("", &directories(&config)),
-            format!("/run/r /run/containerd\n{of_pods}/d/containerd /var/lib/containerd\n")
+            format!("/run/r /run/containerd\n{pod_lines}/d/containerd /var/lib/containerd\n")
         );
         config.external_runtime = Some(ExternalRuntime::new("/run/crio/crio.sock".into()));
         for run_dir in ["/run", "/run/a b"] {
             config.run_dir = run_dir.into();
-            assert_eq!(with("", &directories(&config)), of_pods);
+            assert_eq!(with("", &directories(&config)), pod_lines);
         }
     }
 

@@ -12,6 +12,7 @@ pub mod device_plugins;
 mod file_contexts;
 pub mod grpc_client;
 pub mod image_records;
+pub mod migrations;
 pub mod network_health;
 pub mod objects;
 pub mod plugins;

@@ -1,4 +1,6 @@
 //! What the agent has tried in order to know whether pods can start: a sandbox, and writes to its disks.
+//!
+//! A node is ready by these attempts, because its heartbeat only shows that the agent runs.
 
 use crate::address_claims::AddressClaims;
 use crate::runtime::{self, RuntimeError};

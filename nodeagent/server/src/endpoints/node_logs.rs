@@ -20,6 +20,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The most entries that are listed for one directory.
 const MAX_ENTRIES: usize = 100_000;
 
+#[derive(Debug)]
 enum Found {
     File(File),
     /// The names in a directory. Those of directories end with a slash.
@@ -123,8 +124,8 @@ mod tests {
         fs::write(&outside, "private").expect("a file");
         symlink(root.join("pods/0.log"), root.join("in")).expect("a link");
         symlink(&outside, root.join("out")).expect("a link");
-        assert!(matches!(open(&root, ""), Ok(Found::Directory(names)) if names == ["in", "out", "pods/"]));
-        assert!(matches!(open(&root, "in"), Ok(Found::File(_))));
+        std::assert_matches!(open(&root, ""), Ok(Found::Directory(names)) if names == ["in", "out", "pods/"]);
+        std::assert_matches!(open(&root, "in"), Ok(Found::File(_)));
         for path in ["out", "../outside", &outside.to_string_lossy(), "missing"] {
             assert!(open(&root, path).is_err(), "{path}");
         }

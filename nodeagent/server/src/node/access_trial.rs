@@ -64,14 +64,14 @@ async fn attempt_api_service(context: &Context, pods: &PodManager, turn: usize) 
     let network = built_in_network(context, &pod).await?;
     // This sends nothing. It fails if the pod has lost its route, which is another fault.
     connect_udp(&network, address).await.ok()?;
-    let (mut for_pod, mut of_node) = (Vec::new(), Vec::new());
+    let (mut for_pod, mut for_node) = (Vec::new(), Vec::new());
     while for_pod.len() < SERVICE_CONNECTIONS && !for_pod.contains(&true) {
         for_pod.push(can_connect(&network, address, TIMEOUT).await.ok()?);
         if !for_pod.contains(&true) {
-            of_node.push(can_connect(&PodNetwork::Node, address, TIMEOUT).await.ok()?);
+            for_node.push(can_connect(&PodNetwork::Node, address, TIMEOUT).await.ok()?);
         }
     }
-    Some(judge_connections(*address.ip(), &for_pod, &of_node))
+    Some(judge_connections(*address.ip(), &for_pod, &for_node))
 }
 
 async fn built_in_network(context: &Context, pod: &PodView) -> Option<PodNetwork> {

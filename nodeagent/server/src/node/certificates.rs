@@ -339,9 +339,9 @@ impl Certificates {
             }
             // This machine's clock may be behind, as after a long time without power.
             if (!has_asked || now < valid.from)
-                && let Some(of_servers) = time_of_servers(client).await
+                && let Some(server_time) = time_of_servers(client).await
             {
-                if valid.is_unusable(now, of_servers) {
+                if valid.is_unusable(now, server_time) {
                     return;
                 }
                 has_asked = true;

@@ -155,12 +155,12 @@ impl Housekeeper {
             })
             .collect();
         let views = self.pods.views();
-        let of_containers = views
+        let container_images = views
             .iter()
             .flat_map(|view| &view.observed.containers)
             .map(|container| container.image_id.clone());
-        let of_volumes = views.iter().flat_map(|view| view.model.volume_images());
-        let used: BTreeSet<String> = of_containers.chain(of_volumes.map(str::to_owned)).collect();
+        let volume_images = views.iter().flat_map(|view| view.model.volume_images());
+        let used: BTreeSet<String> = container_images.chain(volume_images.map(str::to_owned)).collect();
         // Containers refer to images by ID or by digest, depending on the runtime.
         let used: BTreeSet<String> = resolve(context, used).await;
         let now = context.env.clock.now();

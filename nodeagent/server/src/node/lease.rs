@@ -5,7 +5,6 @@
 //!   uses as its grace period.
 //! - The duration shrinks in small steps, so that a controller may compare a new duration with an
 //!   older renewal.
-//! - The interval stays below the 12 s after which earlier releases give up a node, whatever its lease says.
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;

@@ -4,7 +4,7 @@
 use kubeclient::EventKind;
 use nodeagent_core::{AllowedTraffic, Family, Watched};
 use nodeagent_server_host::host::network::port_mappings::HostPortRules;
-use nodeagent_server_host::host::network::{addresses, cni, firewall, sysctls};
+use nodeagent_server_host::host::network::{addresses, firewall, sysctls};
 use nodeagent_server_host::tasks;
 use nodeagent_server_network::cluster_dns::own_addresses;
 use nodeagent_server_network::network_rules;
@@ -104,13 +104,10 @@ async fn repair(
     let config = &context.config;
     let families = config.families();
     let mut repaired = sysctls::enable_forwarding(&families)?;
-    if config.network_plugin.is_some() || cni::is_bridged(config)? {
+    if config.network_plugin.is_some() {
         repaired.extend(sysctls::keep_filtering_bridges(&families)?);
     } else if families.contains(&Family::V6) {
         sysctls::skip_duplicate_address_detection()?;
-    }
-    if config.network_plugin.is_none() {
-        sysctls::ignore_routers_among_pods()?;
     }
     // Only the thorough check logs a failure, which would otherwise be logged every second.
     if let Err(error) = sysctls::track_half_closed_connections()

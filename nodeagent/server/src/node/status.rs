@@ -540,22 +540,22 @@ fn conditions(pressure: &Pressure, problem: Option<&str>, now: &Time) -> Vec<Nod
             .unwrap_or_default();
         condition(type_, under, reason, &format!("kubelet has {what}{cause}"), now)
     };
-    let of_memory = [
+    let memory_texts = [
         ("KubeletHasInsufficientMemory", "insufficient memory available"),
         ("KubeletHasSufficientMemory", "sufficient memory available"),
     ];
-    let of_disk = [
+    let disk_texts = [
         ("KubeletHasDiskPressure", "disk pressure"),
         ("KubeletHasNoDiskPressure", "no disk pressure"),
     ];
-    let of_pids = [
+    let pid_texts = [
         ("KubeletHasInsufficientPID", "insufficient PID available"),
         ("KubeletHasSufficientPID", "sufficient PID available"),
     ];
     vec![
-        pressure(OWNED[0], memory, of_memory),
-        pressure(OWNED[1], disk, of_disk),
-        pressure(OWNED[2], pids, of_pids),
+        pressure(OWNED[0], memory, memory_texts),
+        pressure(OWNED[1], disk, disk_texts),
+        pressure(OWNED[2], pids, pid_texts),
         ready_condition(problem, now),
     ]
 }

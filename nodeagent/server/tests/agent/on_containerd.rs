@@ -51,10 +51,10 @@ fn ran_on_both_versions() -> bool {
 
 fn path_without_bundle() -> String {
     let path = std::env::var("PATH").expect("a PATH");
-    let of_machine = path
+    let machine_path = path
         .split(':')
         .filter(|directory| !directory.contains("lib/trireme/"));
-    Vec::from_iter(of_machine).join(":")
+    Vec::from_iter(machine_path).join(":")
 }
 
 #[test]

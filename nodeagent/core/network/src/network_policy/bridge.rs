@@ -1,5 +1,4 @@
-//! Ties each pod's addresses to its port on a bridge: that of another network plugin, or that of an earlier
-//! release.
+//! Ties each pod's addresses to its port on the bridge of another network plugin, such as Flannel.
 //! Policies identify pods by address, and a pod with `NET_RAW` can send any frame.
 //!
 //! - A pod sends only IP and ARP, without VLAN tags, and only from its own addresses.

@@ -70,8 +70,8 @@ fn opens_dns_port(ports: &[NetworkPolicyPort], protocol: &str) -> bool {
         Some(IntOrString::String(given)) => given == name,
         Some(IntOrString::Int(first)) => (*first..=port.end_port.unwrap_or(*first)).contains(&53),
     };
-    let mut of_protocol = ports
+    let mut same_protocol = ports
         .iter()
         .filter(|port| port.protocol.as_deref().unwrap_or("TCP") == protocol);
-    ports.is_empty() || of_protocol.any(is_dns)
+    ports.is_empty() || same_protocol.any(is_dns)
 }

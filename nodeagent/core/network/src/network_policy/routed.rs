@@ -20,7 +20,7 @@ pub(super) fn table(local: &[LocalPod]) -> String {
     let mut chains = String::new();
     let mut senders = BTreeMap::new();
     for (index, pod) in local.iter().enumerate() {
-        if let Some(port) = pod.port.as_ref().filter(|port| !port.is_bridged()) {
+        if let Some(port) = &pod.port {
             let _ = writeln!(
                 chains,
                 "chain from{index} {{\n{}drop\n}}",

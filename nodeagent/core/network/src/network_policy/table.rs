@@ -80,13 +80,7 @@ pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Sele
     // Each of these matches packets that come from the built-in network's pods.
     let mut entrances = Vec::new();
     let mut sources = String::new();
-    if let Some(bridge) = input.bridge {
-        entrances.push(format!("iifname \"{bridge}\""));
-        // Don't drop broadcasts and multicasts here: the bridge table stops them from reaching isolated pods.
-        let _ = writeln!(
-            to_pods,
-            "oifname \"{bridge}\" fib daddr type != {{ broadcast, multicast }} drop"
-        );
+    if input.has_built_in_network {
         for range in routed::ranges(selection.local, family) {
             entrances.push(format!("iifname \"{PORT_PREFIX}*\" {ip} saddr {range}"));
             let _ = writeln!(to_pods, "oifname \"{PORT_PREFIX}*\" {ip} daddr {range} drop");
@@ -171,7 +165,7 @@ fn hooks(input: &PolicyInput, family: Family, entrances: &[String]) -> String {
     }
     // Block forged overlay packets, because a node would decapsulate them and trust the inner source address.
     let mut overlay = String::new();
-    let translated = input.bridge.map(|_| "ct status dnat");
+    let translated = input.has_built_in_network.then_some("ct status dnat");
     for origin in entrances.iter().map(String::as_str).chain(translated) {
         let _ = writeln!(
             overlay,

@@ -210,7 +210,7 @@ fn only_pods_on_a_bridge_need_nftables_for_bridges() {
     let bridged = PodPort::bridged("veth1", "02:00:00:00:00:0a");
     for (port, needs_bridges) in [(routed, false), (bridged, true)] {
         let mut input = input(&[("shop", from_web())]);
-        input.bridge = Some("cni0");
+        input.has_built_in_network = !needs_bridges;
         input.local[0].port = port;
         let text = plan(&input).text;
         assert!(text.contains("\"veth1\" : goto from0"), "{text}");

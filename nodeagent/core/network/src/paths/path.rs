@@ -27,7 +27,7 @@ const FULL_SIZE_INTERVAL: u32 = 10;
 /// So many further endpoints are tried in a round after a miss.
 const WITNESSES: usize = 2;
 
-/// Returns a node's own address in its pod range, which its bridge has.
+/// Returns a node's own address in its pod range, which the device `cni0` has.
 pub(super) fn gateway(range: Ipv4Net) -> Ipv4Addr {
     Ipv4Addr::from_bits(range.network().to_bits() | 1)
 }

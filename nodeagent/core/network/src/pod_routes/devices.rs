@@ -79,16 +79,8 @@ pub fn port_repairs(ranges: &[IpNet], ports: &[PodPort], links: &Links) -> Vec<C
         let Some(link) = links.get(port.name()) else {
             continue;
         };
-        if port.is_bridged() && !link.is_up {
-            changes.push(Change::SetLink(link.name.clone(), LinkSetting::Up));
-        }
-        match &port.attachment {
-            Attachment::Routed { addresses } => changes.extend(routed_port(link, addresses)),
-            Attachment::Bridged { .. } if link.master.is_none() => {
-                let settings = [LinkSetting::Master(POD_BRIDGE.to_owned()), LinkSetting::Hairpin];
-                changes.extend(settings.map(|setting| Change::SetLink(link.name.clone(), setting)));
-            }
-            Attachment::Bridged { .. } => {}
+        if let Attachment::Routed { addresses } = &port.attachment {
+            changes.extend(routed_port(link, addresses));
         }
     }
     changes
@@ -240,27 +232,19 @@ mod tests {
     fn the_node_has_its_pod_addresses_and_reconnects_the_pods_that_exist() {
         let nets = |texts: [&str; 2]| texts.map(|text| text.parse().expect("a subnet")).to_vec();
         let ranges = nets(["10.244.1.0/24", "fd00:244::/64"]);
-        let ports = [
-            PodPort::bridged("veth1", "02:00:00:00:00:0a").expect("a port"),
-            PodPort::routed("veth2", nets(["10.244.1.7/24", "fd00:244::7/64"])).expect("a port"),
-        ];
+        let ports = [PodPort::routed("veth2", nets(["10.244.1.7/24", "fd00:244::7/64"])).expect("a port")];
         assert_eq!(port_repairs(&ranges, &ports, &links([])).len(), 6);
-        let mut bridged = link("veth1", 1500, &[]);
-        assert_eq!(port_repairs(&ranges, &ports, &links([bridged.clone()])).len(), 8);
-        bridged.master = Some(1);
-        for port in [bridged.clone(), link("veth2", 1500, &[])] {
-            for is_up in [true, false] {
-                let mut port = port.clone();
-                port.is_up = is_up;
-                let up = format!("link set {} up", port.name);
-                let changes = texts(&port_repairs(&ranges, &ports, &links([port])));
-                assert_eq!(changes.contains(&up), !is_up, "{changes:?}");
-            }
+        for is_up in [true, false] {
+            let mut port = link("veth2", 1500, &[]);
+            port.is_up = is_up;
+            let changes = texts(&port_repairs(&ranges, &ports, &links([port])));
+            let sets_up = changes.iter().any(|change| change == "link set veth2 up");
+            assert_eq!(sets_up, !is_up, "{changes:?}");
         }
         let bridge = link("cni0", 1500, &["10.244.1.1/24", "fd00:244::1/64"]);
         let routed = link("veth2", 1500, &["10.244.1.1/32"]);
         assert_eq!(
-            texts(&port_repairs(&ranges, &ports, &links([bridged, routed, bridge]))),
+            texts(&port_repairs(&ranges, &ports, &links([routed, bridge]))),
             [
                 "route replace 10.244.1.0/24 dev cni0 src 10.244.1.1 proto 2",
                 "route replace fd00:244::/64 dev cni0 metric 256 proto 2",

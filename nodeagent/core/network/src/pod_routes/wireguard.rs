@@ -84,8 +84,8 @@ pub fn encrypt(
     for (range, mut route) in routes {
         let owns_address = !plan.shared_addresses.contains_key(&route.node);
         // A machine has only one key, so a server's node uses that of the server.
-        let of_server = servers.get(&route.node_address).copied();
-        let Some(key) = of_server
+        let server_key = servers.get(&route.node_address).copied();
+        let Some(key) = server_key
             .filter(|_| owns_address)
             .or_else(|| published(&route.node))
         else {
@@ -93,7 +93,7 @@ pub fn encrypt(
                 .insert(route.node, "it has published no WireGuard key".to_owned());
             continue;
         };
-        if let Some(other) = peers.get(&key).filter(|_| of_server != Some(key)) {
+        if let Some(other) = peers.get(&key).filter(|_| server_key != Some(key)) {
             let reason = format!("its WireGuard key is also used by {}", other.address);
             plan.unreachable.insert(route.node, reason);
             continue;

@@ -48,8 +48,8 @@ pub(super) fn victims(
     let mut victims = Vec::new();
     for class in [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort] {
         let mut candidates: Vec<_> = lower.extract_if(.., |other| qos_class(other) == class).collect();
-        let of_class = missing.without(&lower);
-        while let Some(index) = of_class.without(&victims).closest(&candidates) {
+        let missing_in_class = missing.without(&lower);
+        while let Some(index) = missing_in_class.without(&victims).closest(&candidates) {
             victims.push(candidates.remove(index));
         }
     }

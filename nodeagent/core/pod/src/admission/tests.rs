@@ -194,8 +194,8 @@ fn what_cannot_be_enforced_is_refused() {
 
 #[test]
 fn a_resize_waits_for_room() {
-    let reason = |cpu: &str, of_others: &str| {
-        let others = [asking("cpu", of_others)];
+    let reason = |cpu: &str, others_cpu: &str| {
+        let others = [asking("cpu", others_cpu)];
         resize_pending(
             &asking("cpu", cpu),
             &asking("cpu", "2"),

@@ -41,8 +41,8 @@ impl PodCgroups {
     }
 }
 
-/// Computes the class that determines the pod's cgroup. The status may name another one, because earlier
-/// releases recorded it before LimitRanges and webhooks had added their resources.
+/// Computes the class that determines the pod's cgroup. A stored status may name another one, from
+/// before LimitRanges and webhooks had added their resources.
 pub fn qos_class(pod: &Pod) -> QosClass {
     kuberules::qos::qos_class(pod)
 }

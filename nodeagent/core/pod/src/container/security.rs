@@ -45,7 +45,7 @@ impl ImageUser<'_> {
     /// Returns the UID, user name and GID for the runtime, given those of the pod.
     ///
     /// The kubelet passes on only the image's user, which drops its group.
-    /// Containers of earlier releases have had that group, and their files may need it.
+    /// Containers get that group here, and the files on their volumes may need it.
     fn complete(&self, uid: Option<i64>, gid: Option<i64>) -> (Option<i64>, String, Option<i64>) {
         if uid.is_some() {
             return (uid, String::new(), gid);

@@ -155,21 +155,21 @@ fn behind<'a>(model: &'a PodModel, observed: &'a PodObservation, state: &PodStat
 }
 
 fn next(resource: &str, pod: &ResizeStep, behind: &[Behind<'_>]) -> Option<Action> {
-    let of_pod = |side: Side, direction: Ordering| {
+    let pod_step = |side: Side, direction: Ordering| {
         let is_in_cgroup = resource == "cpu" || matches!(side, Side::Limits);
         (is_in_cgroup && pod.direction(resource, side) == direction)
             .then(|| Action::ResizePod(pod.part(resource, &[side])))
     };
     let shrinking = behind.iter().rfind(|one| one.whole.overall(resource).is_lt());
     let growing = behind.iter().find(|one| one.whole.overall(resource).is_gt());
-    let of_container = shrinking.or(growing).map(|one| Action::Resize {
+    let container_step = shrinking.or(growing).map(|one| Action::Resize {
         id: one.running.id.clone(),
         name: one.running.name.clone(),
         step: one.whole.part(resource, &[Side::Limits, Side::Requests]),
     });
     // A first CPU limit can't be below that of a container, because there is none.
     let is_first_limit = resource == "cpu" && limited(Some(&pod.from), resource).is_none();
-    of_pod(
+    pod_step(
         Side::Limits,
         if is_first_limit {
             Ordering::Less
@@ -177,8 +177,8 @@ fn next(resource: &str, pod: &ResizeStep, behind: &[Behind<'_>]) -> Option<Actio
             Ordering::Greater
         },
     )
-    .or_else(|| of_pod(Side::Requests, Ordering::Greater))
-    .or(of_container)
-    .or_else(|| of_pod(Side::Requests, Ordering::Less))
-    .or_else(|| of_pod(Side::Limits, Ordering::Less))
+    .or_else(|| pod_step(Side::Requests, Ordering::Greater))
+    .or(container_step)
+    .or_else(|| pod_step(Side::Requests, Ordering::Less))
+    .or_else(|| pod_step(Side::Limits, Ordering::Less))
 }

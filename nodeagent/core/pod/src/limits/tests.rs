@@ -60,10 +60,7 @@ fn variables_and_arguments_that_expand_beyond_the_limit_are_an_error_of_the_cont
         json!({"env": vec![json!({"name": "A", "valueFrom": {"fileKeyRef": file}}); 65]}),
     ];
     for (index, container) in containers.into_iter().enumerate() {
-        assert!(
-            matches!(config(container), Err(ConfigError::TooLarge(_))),
-            "case {index}"
-        );
+        std::assert_matches!(config(container), Err(ConfigError::TooLarge(_)), "case {index}");
     }
 }
 

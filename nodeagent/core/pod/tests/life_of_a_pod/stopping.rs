@@ -253,7 +253,7 @@ fn the_removal_of_a_pods_containers_leaves_its_last_status_alone() {
 
 #[test]
 fn a_removed_pod_keeps_its_last_known_grace_period_unless_it_was_forced() {
-    for (forced, of_deletion, stop) in [
+    for (forced, deletion_grace, stop) in [
         (false, None, "stop c-0 30"),
         (false, Some(9), "stop c-0 9"),
         (false, Some(0), "stop c-0 1"),
@@ -262,7 +262,7 @@ fn a_removed_pod_keeps_its_last_known_grace_period_unless_it_was_forced() {
     ] {
         let mut story = Story::new(one(json!({})));
         story.settle();
-        story.pod["metadata"]["deletionGracePeriodSeconds"] = json!(of_deletion);
+        story.pod["metadata"]["deletionGracePeriodSeconds"] = json!(deletion_grace);
         (story.state.removed, story.state.forced) = (true, forced);
         assert_eq!(story.settle()[0], stop);
     }

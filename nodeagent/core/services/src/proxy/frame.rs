@@ -126,7 +126,7 @@ pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<S
 }
 
 /// Returns an `nft` transaction that writes only the rules for the node's DNS server.
-/// The table may be missing, or be that of an earlier release.
+/// The table may be missing, or be that of the agent's previous process.
 pub fn dns_rules(settings: &ProxySettings) -> String {
     let table = format!("{} {TABLE}", settings.family.header());
     let replace = |chain: Chain| {

@@ -279,16 +279,18 @@ mod tests {
 
     #[test]
     fn the_timeouts_of_maps_are_few_and_never_too_short() {
-        let of_map = |seconds| {
+        let for_timeout = |seconds| {
             AffinityTimeouts::InMaps
                 .own_map_timeout(seconds)
                 .unwrap_or(10_800)
         };
         for usual in [1, 10, 45, 90, 300, 900, 3600, 10_800, 86_400] {
-            assert_eq!(of_map(usual), usual);
+            assert_eq!(for_timeout(usual), usual);
         }
-        assert!((1..=86_400).all(|seconds| (seconds..=seconds + seconds / 6).contains(&of_map(seconds))));
-        assert_eq!(BTreeSet::from_iter((1..=86_400).map(of_map)).len(), 302);
+        assert!(
+            (1..=86_400).all(|seconds| (seconds..=seconds + seconds / 6).contains(&for_timeout(seconds)))
+        );
+        assert_eq!(BTreeSet::from_iter((1..=86_400).map(for_timeout)).len(), 302);
     }
 
     /// nft 1.0.2 refuses a number of no fixed size there.

@@ -1,5 +1,5 @@
 //! Restricts the permissions of the agent's directories, so that the machine's other users can't read them.
-//! This runs at every start, so it also covers directories that older versions created. A directory that also
+//! This runs at every start, so it also covers existing directories with wider modes. A directory that also
 //! holds foreign files keeps its mode, and the agent's subdirectories are restricted in its place.
 //!
 //! The volumes in these directories keep the modes that containers need.

@@ -208,7 +208,8 @@ impl NodeHost for LinuxHost {
         if let Err(error) = prepared {
             tracing::warn!(%error, "failed to mount a tmpfs for the records of running pods");
         }
-        if self.has_network_plugin || self.network.is_bridged().unwrap_or(true) {
+        // A plugin such as Flannel attaches pods to a bridge.
+        if self.has_network_plugin {
             network::sysctls::load_bridge_module().await;
         }
         Ok(())
@@ -261,6 +262,8 @@ impl NodeHost for LinuxHost {
     async fn try_write(&self, directory: &Path) -> io::Result<()> {
         let directory = directory.to_owned();
         blocking(move || {
+            // A file without a name leaves nothing behind. Some file systems, such as NFS, lack this, and there
+            // only the trial sandbox finds a failing disk.
             let file = rustix::fs::open(
                 directory,
                 OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC,
@@ -625,9 +628,9 @@ impl NodeHost for LinuxHost {
         let cpu_limit = self.size.cpus;
         blocking(move || {
             if let Some(cpus) = cpu_limit {
-                let mut of_all = PodCgroups::new(&root, QosClass::Guaranteed, "");
-                of_all.pod.clone_from(&of_all.qos_parent);
-                all.create(&of_all, &LinuxResources::from_cpus(cpus), None)?;
+                let mut all_pods = PodCgroups::new(&root, QosClass::Guaranteed, "");
+                all_pods.pod.clone_from(&all_pods.qos_parent);
+                all.create(&all_pods, &LinuxResources::from_cpus(cpus), None)?;
             }
             all.limit_pods(&root, room)
         })

@@ -6,7 +6,7 @@ pub mod cni_cache;
 pub mod cni_directories;
 pub mod firewall;
 mod grants;
-mod kernel;
+pub(crate) mod kernel;
 pub mod notifications;
 pub mod port_mappings;
 mod removal;
@@ -14,7 +14,6 @@ mod routes;
 pub mod sysctls;
 pub mod tools;
 mod wireguard;
-mod wiring;
 
 pub(super) use cni::PodNetworkFiles;
 pub use removal::remove_network;

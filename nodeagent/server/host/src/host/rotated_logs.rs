@@ -1,7 +1,7 @@
 //! The older files of a container's log. Follows `pkg/kubelet/logs` (1.36).
 //!
 //! Each has the time of its rotation after the log's name, and all but the newest are compressed.
-//! Earlier releases numbered them from the newest.
+//! A stored file may have a number instead, which counts from the newest. Such files are the oldest.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -39,8 +39,8 @@ struct Relay {
     address: IpAddr,
     /// The port of the host's name servers.
     port: u16,
-    of_host: PathBuf,
-    of_machines: PathBuf,
+    host_file: PathBuf,
+    machines_file: PathBuf,
 }
 
 /// Serves at `address` in the network namespace that the file `namespace` pins, until the process is killed.
@@ -79,8 +79,8 @@ pub fn run_dns_relay(namespace: &Path, address: IpAddr, file: &Path) -> io::Resu
             upstream: Upstream::new(vec![own], &Env::production()),
             address,
             port: DNS_PORT,
-            of_host: "/etc/resolv.conf".into(),
-            of_machines: file.to_owned(),
+            host_file: "/etc/resolv.conf".into(),
+            machines_file: file.to_owned(),
         };
         Arc::new(relay).serve(&sockets).await
     })
@@ -109,7 +109,7 @@ impl Relay {
         let (datagrams, connections) = sockets.listen()?.pop().ok_or(io::ErrorKind::InvalidInput)?;
         let mut known = None;
         let mut result = self.refresh(&mut known);
-        if !self.of_machines.try_exists()? {
+        if !self.machines_file.try_exists()? {
             self.describe(&ResolvConf::default())?;
         }
         let following = async {
@@ -137,7 +137,7 @@ impl Relay {
 
     /// Follows the host's file if it differs from `known`. If it is unreadable, nothing changes.
     fn refresh(&self, known: &mut Option<ResolvConf>) -> io::Result<()> {
-        let text = match fs::read(&self.of_host) {
+        let text = match fs::read(&self.host_file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => {
@@ -145,7 +145,7 @@ impl Relay {
                     Some(_) => "queries go to its earlier name servers",
                     None => "all queries fail",
                 };
-                let file = self.of_host.display();
+                let file = self.host_file.display();
                 return Err(io::Error::other(format!(
                     "failed to read {file}: {error}; {effect}"
                 )));
@@ -182,8 +182,11 @@ impl Relay {
         for (key, words) in [("search", &conf.searches), ("options", &conf.options)] {
             lines.extend((!words.is_empty()).then(|| format!("{key} {}\n", words.join(" "))));
         }
-        disk::write(&self.of_machines, lines.concat().as_bytes(), 0o644).map_err(|error| {
-            io::Error::other(format!("failed to write {}: {error}", self.of_machines.display()))
+        disk::write(&self.machines_file, lines.concat().as_bytes(), 0o644).map_err(|error| {
+            io::Error::other(format!(
+                "failed to write {}: {error}",
+                self.machines_file.display()
+            ))
         })
     }
 
@@ -283,31 +286,32 @@ mod tests {
     #[tokio::test]
     async fn an_unreadable_file_is_reported_and_changes_nothing() {
         let directory = tempfile::tempdir().unwrap();
-        let [of_host, of_machines] = ["host", "machines"].map(|name| directory.path().join(name));
+        let [host_file, machines_file] = ["host", "machines"].map(|name| directory.path().join(name));
         let relay = Relay {
             upstream: Upstream::new(Vec::new(), &Env::production()),
             address: [127, 0, 0, 1].into(),
             port: 53,
-            of_host: of_host.clone(),
-            of_machines: of_machines.clone(),
+            host_file: host_file.clone(),
+            machines_file: machines_file.clone(),
         };
         let earlier = "nameserver 127.0.0.1\nsearch home.test\n";
-        fs::write(&of_machines, earlier).unwrap();
-        fs::create_dir(&of_host).unwrap();
+        fs::write(&machines_file, earlier).unwrap();
+        fs::create_dir(&host_file).unwrap();
         let mut known = None;
         let error = relay.refresh(&mut known).unwrap_err().to_string();
         assert!(error.starts_with("failed to read"), "{error}");
-        assert_eq!(fs::read_to_string(&of_machines).unwrap(), earlier);
+        assert_eq!(fs::read_to_string(&machines_file).unwrap(), earlier);
 
-        fs::remove_dir(&of_host).unwrap();
+        fs::remove_dir(&host_file).unwrap();
         relay.refresh(&mut known).unwrap();
-        assert_eq!(fs::read(&of_machines).unwrap(), b"nameserver 127.0.0.1\n");
+        assert_eq!(fs::read(&machines_file).unwrap(), b"nameserver 127.0.0.1\n");
     }
 
     #[tokio::test]
     async fn queries_and_search_domains_follow_a_host_that_changes_networks() {
         let directory = tempfile::tempdir().unwrap();
-        let [new, of_host, of_machines] = ["new", "host", "machines"].map(|name| directory.path().join(name));
+        let [new, host_file, machines_file] =
+            ["new", "host", "machines"].map(|name| directory.path().join(name));
         let port = test_ports::free_port();
         let [own, home, office] = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], port)));
         start_name_server(home);
@@ -317,17 +321,17 @@ mod tests {
             upstream: Upstream::new(vec![own], &env),
             address: own.ip(),
             port,
-            of_host: of_host.clone(),
-            of_machines: of_machines.clone(),
+            host_file: host_file.clone(),
+            machines_file: machines_file.clone(),
         });
         let sockets = Sockets::bind(&[own]).unwrap();
         support::spawn(async move { relay.serve(&sockets).await });
         for (server, domain, mark) in [(home, "home.test", b'2'), (office, "office.test", b'3')] {
             fs::write(&new, format!("nameserver {}\nsearch {domain}\n", server.ip())).unwrap();
-            fs::rename(&new, &of_host).unwrap();
+            fs::rename(&new, &host_file).unwrap();
             let expected = format!("nameserver 127.0.0.1\nsearch {domain}\n");
             let followed = async {
-                while fs::read_to_string(&of_machines).unwrap_or_default() != expected {
+                while fs::read_to_string(&machines_file).unwrap_or_default() != expected {
                     sleep(Duration::from_millis(10)).await;
                 }
             };

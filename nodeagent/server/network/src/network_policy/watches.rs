@@ -1,4 +1,9 @@
 //! The API objects that the rules of policies depend on.
+//!
+//! One watch carries the policies of the namespaces of the node's pods, because a watch for each namespace would cost
+//! the servers nearly one for each pod. It also has one namespace that proves that the cluster has any policy, and a few
+//! that the node no longer needs. The agent gets all policies at its start, while there is none, and with static pods,
+//! which may have to start in any namespace without an API server.
 
 use super::OwnPods;
 use super::peers::Peers;

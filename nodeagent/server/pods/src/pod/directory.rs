@@ -2,7 +2,7 @@
 //!
 //! - `pods/UID` in the kubelet's directory has the kubelet's layout, which other programs rely on.
 //! - `pods/UID` in the agent's data directory has the records. It is created first and removed last, so it
-//!   tells which pods are this node's. Earlier releases kept everything there, and what is there stays there.
+//!   tells which pods are this node's. What containers can fill may be there too, and stays there.
 //! - A directory that a kubelet has made is used only for CSI volumes.
 //! - Only entries that some release creates are removed. A directory with anything else stays.
 //! - The mount point of a persistent volume is removed only if it is empty, as in kubelet
@@ -23,7 +23,7 @@ pub(super) const SUB_PATHS: &str = "volume-subpaths";
 /// Has the links `PLUGIN/VOLUME` to raw block volumes.
 pub(super) const DEVICES: &str = "volumeDevices";
 /// A kubelet creates this for every pod, and the agent for none.
-const OF_A_KUBELET: &str = "plugins";
+const KUBELET_MARK: &str = "plugins";
 pub(super) const EMPTY_DIR: &str = "empty-dir";
 
 /// The entries that hold no volume.
@@ -55,7 +55,7 @@ impl PodDirectory {
         let own = context.pod_dir(uid);
         let mut public = kubelet_pods(context).join(uid);
         if !context.config.owns_kubelet_dir
-            || context.host.status(&public.join(OF_A_KUBELET)).await?.is_some()
+            || context.host.status(&public.join(KUBELET_MARK)).await?.is_some()
         {
             public.clone_from(&own);
         }
@@ -89,18 +89,6 @@ impl PodDirectory {
     pub fn sub_path(&self, volume: &str, container: &str, index: usize) -> PathBuf {
         self.public
             .join(format!("{SUB_PATHS}/{volume}/{container}/{index}"))
-    }
-
-    /// Returns the volume's path if an earlier release has set it up.
-    pub async fn earlier_volume(
-        &self,
-        context: &Context,
-        plugin: &str,
-        name: &str,
-    ) -> io::Result<Option<PathBuf>> {
-        let all = self.own.join(for_plugin(plugin));
-        let is_there = entries(context, &all).await?.iter().any(|entry| entry == name);
-        Ok(is_there.then(|| all.join(name)))
     }
 
     /// Returns the place of something that containers can fill.
@@ -192,8 +180,8 @@ pub(super) async fn is_own(context: &Context, name: &str) -> bool {
 pub(super) async fn remove(context: &Context, uid: &str) -> io::Result<()> {
     let found = PodDirectory::find(context, uid).await?;
     // CSI volumes are in the kubelet's directory even if nothing else is.
-    let of_drivers = kubelet_pods(context).join(uid);
-    for dir in [of_drivers.join(VOLUMES), of_drivers, found.own.join(VOLUMES)] {
+    let drivers_dir = kubelet_pods(context).join(uid);
+    for dir in [drivers_dir.join(VOLUMES), drivers_dir, found.own.join(VOLUMES)] {
         context.host.remove_if_empty(&dir).await?;
     }
     for dir in found.roots() {

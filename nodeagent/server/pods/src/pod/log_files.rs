@@ -1,6 +1,7 @@
 //! Keeps log files where log collectors expect them: in `pods/NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log`, with
 //! a link for each container in `containers`. Follows kubelet `kuberuntime/legacy.go`.
 
+use crate::migrations;
 use nodeagent_core::{ObservedContainer, PodModel};
 use nodeagent_server_runtime::context::Context;
 use std::io;
@@ -9,30 +10,11 @@ use std::path::PathBuf;
 /// The longest name of a file, without `.log`.
 const MAX_LINK_BYTES: usize = 251;
 
-/// The directory in which agents before version 0.2 kept pod logs.
-fn legacy_dir(context: &Context) -> PathBuf {
-    context.config.data_dir.join("logs/pods")
-}
-
-/// Links the logs of pods that an older agent started into the current log directory.
-pub async fn adopt(context: &Context) {
-    let legacy_dir = legacy_dir(context);
-    let dir = context.config.logs_dir.join("pods");
-    if legacy_dir == dir {
-        return;
-    }
-    for name in context.host.list_directory(&legacy_dir).await.unwrap_or_default() {
-        if let Err(error) = context.host.link(&legacy_dir.join(&name), &dir.join(&name)).await {
-            tracing::warn!(%error, name, "failed to link a pod's logs into the new log directory");
-        }
-    }
-}
-
 /// Removes all logs of a deleted pod.
 pub(super) async fn remove_all(context: &Context, model: &PodModel) -> io::Result<()> {
     let dir = context.log_dir(model);
     if let Some(name) = dir.file_name() {
-        context.host.remove_tree(&legacy_dir(context).join(name)).await?;
+        migrations::remove_logs(context, name).await?;
     }
     context.host.remove_tree(&dir).await
 }

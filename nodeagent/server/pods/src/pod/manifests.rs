@@ -207,8 +207,8 @@ fn pod(
         }
         hex::encode(&hash.finalize()[..16])
     };
-    // Earlier releases derived the UID from the manifest's raw text.
-    // Keep that UID for a pod that already exists, so that an upgrade doesn't replace the pod.
+    // A stored pod may have the hash of the manifest's raw text as its UID, also after reboots.
+    // It keeps that UID, because a new one would replace the pod and its volumes.
     let mut uid = uid_of(text);
     if !existing.contains(&uid) {
         uid = uid_of(&serde_json::to_vec(pod)?);

@@ -18,11 +18,7 @@ pub(super) async fn container(
 ) -> anyhow::Result<()> {
     let mut container = model.container(name).context("no such container")?.clone();
     container.spec.resources = Some(step.to.clone());
-    let mut wanted = linux_resources(model, &container, &context.node_info());
-    if context.own_node.huge_pages.total_bytes() > 0 {
-        // A container of an earlier release may use huge pages without a limit.
-        wanted.huge_pages.clear();
-    }
+    let wanted = linux_resources(model, &container, &context.node_info());
     if step.lowers_memory_limit() {
         let usage = context.runtime.usage().await?;
         let usage = usage
@@ -105,11 +101,11 @@ async fn set_limits(context: &Context, model: &PodModel, limits: &LinuxResources
 async fn check_memory(
     context: &Context,
     model: &PodModel,
-    of_container: Option<String>,
+    container_excess: Option<String>,
 ) -> anyhow::Result<()> {
     let limit = cgroup_resources(&model.allocated).memory_limit_bytes;
     let usage = context.host.group_usage(&cgroups(context, model).pod).await;
-    match (excess("pod", limit, usage.working_set_bytes), of_container) {
+    match (excess("pod", limit, usage.working_set_bytes), container_excess) {
         (Some(one), Some(other)) => bail!("cannot decrease memory limits: [{one}, {other}]"),
         (Some(one), None) | (None, Some(one)) => bail!("cannot decrease memory limits: {one}"),
         (None, None) => Ok(()),

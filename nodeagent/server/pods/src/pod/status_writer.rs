@@ -1,4 +1,7 @@
 //! Writes a pod's status to the API server.
+//!
+//! The worker holds back a status that only reports progress, so that a quick start or stop costs fewer writes. That a
+//! pod is no longer ready is written at once, because its Services must know.
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Resource as _;

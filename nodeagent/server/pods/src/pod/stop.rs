@@ -119,11 +119,7 @@ pub(super) async fn termination_message(
     let spec = model.container(&container.name);
     let logs = directory::locate(context, &model.uid, directory::CONTAINERS).await;
     let path = logs.join(directory::termination_log(&container.name, container.attempt));
-    let mut file = context.host.read_end(&path, MAX_MESSAGE).await;
-    if file.is_err() {
-        let of_earlier_release = path.with_file_name(format!("{}.termination", container.attempt));
-        file = context.host.read_end(&of_earlier_release, MAX_MESSAGE).await;
-    }
+    let file = context.host.read_end(&path, MAX_MESSAGE).await;
     let text = tail(&file.unwrap_or_default(), MAX_MESSAGE);
     let from_logs = spec.and_then(|c| c.spec.termination_message_policy.as_deref());
     if !text.is_empty() || container.exit_code == 0 || from_logs != Some("FallbackToLogsOnError") {

@@ -62,7 +62,7 @@ pub(super) async fn assign(context: &Context, uid: &str) -> Result<UserRange, Us
 }
 
 /// Returns the range for a new container of the pod.
-/// `None` if its sandbox has the host's users, as have all that the first release has started.
+/// `None` if its sandbox has the host's users, which only the kernel can tell of a sandbox without a record.
 pub(super) async fn for_sandbox(
     context: &Context,
     model: &PodModel,

@@ -118,13 +118,12 @@ impl PodVolumes {
         pulls: &Pulls,
     ) -> Vec<String> {
         let mut round = self.round.lock().await;
-        // Velero doesn't start unless each running pod has a directory, also one that an earlier
-        // release has started.
+        // Velero doesn't start unless each running pod has a directory, also one that this process hasn't started.
         if !*round && let Err(error) = PodDirectory::create(context, &model.uid).await {
             tracing::warn!(%error, "failed to create a pod's directory");
         }
         self.restore(context, model, &mut round).await;
-        // A pod that an older agent started has no `volumes.json`, so its volumes count as missing.
+        // If a running pod's `volumes.json` is lost or damaged, its volumes count as missing.
         let is_incomplete = self.table.lock().missing(model).is_some();
         if self.freshness.begin_refresh(context.config.recheck_slowdown) || is_incomplete {
             self.set_up_missing(context, model, pod_ips, pulls).await;
@@ -371,10 +370,8 @@ async fn set_up(
             let path = match known {
                 Some(path) => path,
                 None => {
-                    let dir = dir().await?;
-                    let plugin = plugin_name(volume, None);
-                    let earlier = dir.earlier_volume(context, "projected", name).await?;
-                    earlier.unwrap_or_else(|| dir.volume(plugin.trim_start_matches("kubernetes.io/"), name))
+                    let plugin = plugin_name(volume, None).trim_start_matches("kubernetes.io/");
+                    dir().await?.volume(plugin, name)
                 }
             };
             let files = tokens.add(context, model, name, wanted, files).await?;
@@ -390,7 +387,7 @@ async fn set_up(
             let mounted = claims::set_up(context, model, &dir().await?, name, &mut found, all).await;
             mounted.map_err(|error| found.failed(Step::SetUp, error))
         }
-        VolumePlan::Nfs(share) => mount_nfs(context, &dir().await?, &share, name, name).await,
+        VolumePlan::Nfs(share) => mount_nfs(context, &dir().await?, &share, name).await,
         VolumePlan::Csi(volume) => {
             dir().await?;
             Ok(mounted_at(&csi::set_up(context, model, &volume).await?, true))
@@ -428,10 +425,6 @@ async fn make_empty_dir(
 ) -> Result<MountedVolume, MountError> {
     let path = dir.volume(directory::EMPTY_DIR, name);
     if options.medium != Medium::Disk {
-        let path = dir
-            .earlier_volume(context, directory::EMPTY_DIR, name)
-            .await?
-            .unwrap_or(path);
         context.host.empty_directory(&path, options).await?;
         return Ok(mounted_at(&path, true));
     }
@@ -449,16 +442,14 @@ async fn make_empty_dir(
     })
 }
 
-/// `name` is that of the PersistentVolume if there is one. Earlier releases always used `name_in_pod`.
+/// `name` is that of the PersistentVolume if there is one.
 async fn mount_nfs(
     context: &Context,
     dir: &PodDirectory,
     share: &NfsShare,
-    name_in_pod: &str,
     name: &str,
 ) -> Result<MountedVolume, MountError> {
-    let earlier = dir.earlier_volume(context, "nfs", name_in_pod).await?;
-    let path = earlier.unwrap_or_else(|| dir.volume("nfs", name));
+    let path = dir.volume("nfs", name);
     context.host.mount_nfs(share, &path).await?;
     Ok(mounted_at(&path, true))
 }

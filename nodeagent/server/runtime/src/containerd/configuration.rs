@@ -1,5 +1,6 @@
 //! containerd's configuration files: version 2 for containerd 1, and version 3 for containerd 2.
 
+use crate::migrations;
 use nodeagent_core::{CgroupDriver, Registries, toml_string};
 use nodeagent_server_host::config::handlers::{DEFAULT, RuntimeHandler};
 use nodeagent_server_host::config::{ContainerdConfig, NodeAgentConfig};
@@ -112,7 +113,7 @@ disabled_plugins = [
 fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool) -> String {
     let pause = toml_string(&own.pause_image);
     let snapshotter = own.snapshotter.unwrap_or(super::snapshotter::DEFAULT);
-    let of_runtime = format!(
+    let runtime_settings = format!(
         "  enable_selinux = {}
   # Without CAP_SYS_RESOURCE the score cannot be lowered, and every pod would fail.
   restrict_oom_score_adj = {}
@@ -125,7 +126,7 @@ fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool
     );
     if version < SECOND {
         return format!(
-            r#"{of_runtime}
+            r#"{runtime_settings}
   sandbox_image = {pause}
   # Both known since containerd 1.7.
   enable_cdi = true
@@ -145,7 +146,7 @@ fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool
   pinned_images.sandbox = {pause}
 
 [plugins."{CRI_RUNTIME}"]
-{of_runtime}
+{runtime_settings}
 
 [plugins."{CRI_RUNTIME}".containerd]"#
     )
@@ -180,12 +181,6 @@ pub(super) fn imports(own: &ContainerdConfig, version: Version) -> io::Result<Ve
     }
     imports.sort();
     Ok(imports)
-}
-
-/// Whether this `containerd.toml` keeps the network namespaces in the run directory, as those of
-/// earlier releases do.
-pub(super) fn has_private_namespaces(content: &[u8]) -> bool {
-    String::from_utf8_lossy(content).contains(&format!("{PRIVATE_NAMESPACES} = true"))
 }
 
 /// Returns the configured handlers, with the default one.
@@ -235,16 +230,8 @@ pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
     config.run_dir.join("certs.d")
 }
 
-/// Whether an earlier release, which wrote no header, has generated this `containerd.toml`.
-pub(super) fn is_of_earlier_release(content: &[u8]) -> bool {
-    content.starts_with(b"version = 2\nroot = ")
-        && String::from_utf8_lossy(content).contains("/containerd-opt\"")
-}
-
 pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
-    foreign_files::keep(path, |old| {
-        is_of_earlier_release(old) || is_generated(&String::from_utf8_lossy(old))
-    })?;
+    foreign_files::keep(path, |old| is_generated(&String::from_utf8_lossy(old)))?;
     disk::write(path, format!("{HEADER}{text}").as_bytes(), 0o644)
 }
 
@@ -275,17 +262,9 @@ pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()>
     Ok(())
 }
 
-/// Whether an agent has written this `hosts.toml`.
-/// Earlier releases wrote no header, but had one of two fixed forms.
+/// Whether an agent has written this `containerd.toml` or `hosts.toml`.
 fn is_generated(text: &str) -> bool {
-    const PULLS: &str = "capabilities = [\"pull\", \"resolve\"]\n";
-    let first = text
-        .strip_prefix("server = ")
-        .and_then(|rest| rest.split_once('\n'));
-    let (server, rest) = first.unwrap_or(("", text));
-    text.starts_with(HEADER)
-        || (rest.starts_with(PULLS) && rest.contains("\n\n[host]\n"))
-        || rest == format!("\n[host.{server}]\n  {PULLS}")
+    text.starts_with(HEADER) || migrations::is_generated_without_header(text)
 }
 
 fn quoted(path: &Path) -> String {

@@ -107,7 +107,7 @@ mod tests {
         let names = ["docker.io/a/b:1", "localhost:5000/c:2"];
         let output = "Loaded image: docker.io/a/b:1\nLoaded image: localhost:5000/c:2\n";
         assert_eq!(names_from_podman(output), names);
-        let of_podman_3 = "Loaded image(s): docker.io/a/b:1,localhost:5000/c:2\n";
-        assert_eq!(names_from_podman(of_podman_3), names);
+        let podman_3_output = "Loaded image(s): docker.io/a/b:1,localhost:5000/c:2\n";
+        assert_eq!(names_from_podman(podman_3_output), names);
     }
 }

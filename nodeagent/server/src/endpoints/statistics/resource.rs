@@ -22,11 +22,11 @@ pub(in crate::endpoints) async fn resource_metrics(endpoints: &Endpoints) -> Res
     );
     all.gauge("node_memory_working_set_bytes", &Labels::default(), used);
     for pod in &pods {
-        let of_pod = [
+        let pod_labels = [
             ("namespace", pod.view.model.namespace.as_str()),
             ("pod", &pod.view.model.name),
         ];
-        let labels = Labels::new(&of_pod);
+        let labels = Labels::new(&pod_labels);
         all.counter(
             "pod_cpu_usage_seconds_total",
             &labels,
@@ -38,7 +38,7 @@ pub(in crate::endpoints) async fn resource_metrics(endpoints: &Endpoints) -> Res
             pod.sum(|c| c.working_set_bytes),
         );
         for (container, usage) in &pod.containers {
-            let labels = Labels::new(&[("container", &container.name), of_pod[0], of_pod[1]]);
+            let labels = Labels::new(&[("container", &container.name), pod_labels[0], pod_labels[1]]);
             all.counter(
                 "container_cpu_usage_seconds_total",
                 &labels,

@@ -34,7 +34,7 @@ pub(in crate::endpoints) async fn summary(endpoints: &Endpoints) -> Response {
     let load = endpoints.context.host.load().await;
     let system = System::read(&endpoints.context).await;
     let cpu_rates = {
-        let of_system = system
+        let system_times = system
             .containers
             .iter()
             .map(|one| (one.name, one.cpu_nanoseconds));
@@ -43,7 +43,7 @@ pub(in crate::endpoints) async fn summary(endpoints: &Endpoints) -> Response {
         endpoints
             .statistics
             .cpu_rates
-            .update(times.chain(of_system).chain([(NODE, load.cpu_nanoseconds)]))
+            .update(times.chain(system_times).chain([(NODE, load.cpu_nanoseconds)]))
     };
     let summary = Summary {
         endpoints,

@@ -76,7 +76,7 @@ async fn the_time_of_renewal_follows_the_clock() {
 
 #[tokio::test(start_paused = true)]
 async fn the_servers_clock_decides_whether_a_certificate_is_unusable() {
-    for (of_node, of_servers, is_due) in [
+    for (node_time, server_time, is_due) in [
         (RIGHT, RIGHT, false),
         (BEHIND, RIGHT, false),
         (RIGHT, BEHIND, false),
@@ -85,9 +85,9 @@ async fn the_servers_clock_decides_whether_a_certificate_is_unusable() {
     ] {
         let dir = tempfile::tempdir().expect("a directory");
         let (config, env, clock) = node(&dir, Purpose::Client);
-        clock.set(of_node);
+        clock.set(node_time);
         let printer = jiff::fmt::rfc2822::DateTimePrinter::new();
-        let date = printer.timestamp_to_rfc9110_string(&of_servers.parse().expect("a time"));
+        let date = printer.timestamp_to_rfc9110_string(&server_time.parse().expect("a time"));
         let date = date.expect("a date");
         let refuse = move |_| {
             let response = http::Response::builder().status(401).header("date", &date);
@@ -100,7 +100,7 @@ async fn the_servers_clock_decides_whether_a_certificate_is_unusable() {
             Duration::from_secs(60),
             certificates.until_due(&client, &identity),
         );
-        assert_eq!(due.await.is_ok(), is_due, "{of_node} {of_servers}");
+        assert_eq!(due.await.is_ok(), is_due, "{node_time} {server_time}");
     }
 }
 

@@ -18,8 +18,8 @@ pub(super) struct Validity {
 impl Validity {
     /// Whether a new certificate would help. If only one clock is before the start, that clock is behind, and a
     /// new certificate would start later still.
-    pub fn is_unusable(&self, of_node: Timestamp, of_servers: Timestamp) -> bool {
-        self.until <= of_servers || of_node.max(of_servers) < self.from
+    pub fn is_unusable(&self, node_time: Timestamp, server_time: Timestamp) -> bool {
+        self.until <= server_time || node_time.max(server_time) < self.from
     }
 }
 

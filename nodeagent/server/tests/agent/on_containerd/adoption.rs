@@ -67,13 +67,13 @@ async fn pods_outlive_the_change_from_the_machines_containerd_to_the_bundled_one
     }
     let mut world = World::new().await;
     let directory = tempfile::tempdir().expect("a directory");
-    let of_machine = directory.path().join("containerd");
+    let machine_program = directory.path().join("containerd");
     let script = format!(
         "#!/bin/sh\nexport PATH={}\nexec containerd \"$@\"\n",
         path_without_bundle()
     );
-    disk::write(&of_machine, script.as_bytes(), 0o755).expect("a file");
-    let bundled = std::mem::replace(&mut world.config.containerd.program, of_machine.clone());
+    disk::write(&machine_program, script.as_bytes(), 0o755).expect("a file");
+    let bundled = std::mem::replace(&mut world.config.containerd.program, machine_program.clone());
     let pid_file = world.config.run_dir.join("containerd.pid");
     let is_bundled = || {
         let pid = fs::read_to_string(&pid_file).unwrap_or_default();
@@ -91,7 +91,7 @@ async fn pods_outlive_the_change_from_the_machines_containerd_to_the_bundled_one
     assert!(!is_bundled());
 
     // The second change would be a step back, which the running containers wouldn't survive.
-    for (restarts, program) in [(1, bundled), (2, of_machine)] {
+    for (restarts, program) in [(1, bundled), (2, machine_program)] {
         world.cancel.cancel();
         agent.await.expect("a task").expect("a clean end");
         world.config.containerd.program = program;

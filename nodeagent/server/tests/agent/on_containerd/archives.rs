@@ -50,7 +50,7 @@ async fn an_image_survives_a_failed_import_garbage_collection_and_an_export() {
     assert_eq!(names, [NAME, "docker.io/library/saved:2"]);
     let old = id().await;
     let refused = client.import(&saved(1, "wrong", |_| digest(b""))).await;
-    assert!(matches!(refused, Err(Error::Layers(_))), "{refused:?}");
+    std::assert_matches!(refused, Err(Error::Layers(_)));
     // This collects garbage.
     client.remove(&names[1]).await.expect("removed");
     let snapshots = world

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The directories that the runtime, CNI plugins and the test write to.
-const OF_OTHERS: [&str; 8] = [
+const FOREIGN: [&str; 8] = [
     "containerd",
     "runc",
     "leases",
@@ -29,7 +29,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         // The mounts of subPaths show the volumes' files.
         if path.is_symlink()
             || path.ends_with("volume-subpaths")
-            || OF_OTHERS.iter().any(|name| path.ends_with(name))
+            || FOREIGN.iter().any(|name| path.ends_with(name))
         {
             continue;
         }
@@ -60,7 +60,7 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
     let mut older = files(root);
     let mut records = older.clone();
     records.retain(|path, _| path.extension().is_some_and(|end| end == "json"));
-    assert_eq!(records.len(), 4, "{:?}", records.keys());
+    assert_eq!(records.len(), 3, "{:?}", records.keys());
     // This is the record from before the pod's first volume was ready.
     older.extend(
         records
@@ -80,7 +80,7 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
         nodeagent_server::stop_daemons(&world.config.data_dir)
             .await
             .expect("stopped");
-        // A killed agent of an earlier release leaves a containerd without a mark.
+        // A containerd that a person has started has no mark.
         let mut left = tokio::process::Command::new("containerd");
         left.arg("--config").arg(config.run_dir.join("containerd.toml"));
         let mut left = left.kill_on_drop(true).spawn().expect("containerd");
@@ -96,7 +96,7 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
                 .expect("damaged");
         }
         // The first two agents don't get to refresh volumes, so they act on the damaged records.
-        world.config.volume_refresh = Duration::from_secs(3600);
+        world.config.volume_refresh = Duration::from_hours(1);
         let agent = world.start();
         let ended = tokio::time::timeout(Duration::from_secs(60), left.wait()).await;
         ended

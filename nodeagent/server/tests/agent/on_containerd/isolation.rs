@@ -120,13 +120,6 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
         "ip -4 route show root 10.244.77.0/24 | cut -d' ' -f1-3",
     )
     .await;
-    // CVE-2020-10749.
-    let accept_ra = "/proc/sys/net/ipv6/conf/cni0/accept_ra";
-    std::fs::write(accept_ra, "2").expect("a setting");
-    eventually("a node that ignores the router advertisements of pods", || {
-        std::fs::read(accept_ra).is_ok_and(|value| value == b"0\n")
-    })
-    .await;
     for program in ["iptables-nft", "iptables-legacy"] {
         shell(&format!("{program} -P FORWARD DROP"));
         eventually(program, || {

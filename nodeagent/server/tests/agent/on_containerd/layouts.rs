@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 const ORPHAN: &str = "0a000000-0000-0000-0000-000000000001";
-const OF_A_KUBELET: &str = "0a000000-0000-0000-0000-000000000002";
+const KUBELET_POD: &str = "0a000000-0000-0000-0000-000000000002";
 
 #[derive(Debug, Clone, Copy)]
 enum Layout {
@@ -160,7 +160,7 @@ async fn check(layout: Layout) {
     let pods = config.pods_dir();
     markers.extend(
         ["plugins/file", "volumes/kubernetes.io~empty-dir/v/file"]
-            .map(|name| pods.join(OF_A_KUBELET).join(name)),
+            .map(|name| pods.join(KUBELET_POD).join(name)),
     );
     // An orphan has one NFS volume that isn't mounted. A bind mount stands for another that is.
     let orphan = pods.join(ORPHAN);

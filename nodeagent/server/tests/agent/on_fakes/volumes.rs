@@ -270,10 +270,14 @@ async fn a_failed_call_is_undone_only_if_it_may_have_had_an_effect() {
 #[tokio::test]
 async fn a_volume_that_cannot_be_unstaged_holds_up_no_pod_and_stays_attached_over_a_restart() {
     let (mut world, driver, volumes) = with_driver().await;
-    let of_a_kubelet = format!("plugins/kubernetes.io/csi/example.com/{:064}/vol_data.json", 0);
-    let of_a_kubelet = world.config.kubelet_dir.join(of_a_kubelet);
+    let kubelet_record = format!("plugins/kubernetes.io/csi/example.com/{:064}/vol_data.json", 0);
+    let kubelet_record = world.config.kubelet_dir.join(kubelet_record);
     let record = br#"{"driverName": "example.com", "volumeHandle": "foreign"}"#;
-    world.host.write_file(&of_a_kubelet, record, 0o600).await.unwrap();
+    world
+        .host
+        .write_file(&kubelet_record, record, 0o600)
+        .await
+        .unwrap();
     driver.fail(Some(("unstage", Code::InvalidArgument)));
     let agent = world.start();
     for name in ["a", "b"] {

@@ -43,7 +43,7 @@ pub fn input(mut spec: Value) -> PolicyInput {
     PolicyInput {
         node_name: "n1".to_owned(),
         families: Family::ALL.to_vec(),
-        bridge: Some("br0"),
+        has_built_in_network: true,
         dns: vec![address(NODE)],
         local: local.to_vec(),
         policies: vec![serde_json::from_value(policy).expect("a policy")],
@@ -76,6 +76,7 @@ impl World {
     pub(crate) fn enforce(&self, input: &PolicyInput) {
         let mut input = input.clone();
         if self.ports == Ports::Bridged {
+            input.has_built_in_network = false;
             for (index, pod) in input.local.iter_mut().enumerate() {
                 pod.port = PodPort::bridged(&format!("veth{index}"), &format!("02:00:00:00:00:1{index}"));
             }
@@ -100,17 +101,16 @@ impl World {
 
 #[test]
 fn a_policy_allows_only_its_peers_and_ports_with_any_network_plugin() {
-    for (ports, bridge) in [
-        (Ports::Routed, Some("br0")),
-        (Ports::Routed, None),
-        (Ports::Bridged, Some("br0")),
-        (Ports::Bridged, None),
+    for (ports, has_built_in_network) in [
+        (Ports::Routed, true),
+        (Ports::Routed, false),
+        (Ports::Bridged, false),
     ] {
         let world = World::with(ports);
         let rule =
             json!({"from": [{"podSelector": {}}], "ports": [{"protocol": "UDP", "port": 80, "endPort": 81}]});
         world.enforce(&PolicyInput {
-            bridge,
+            has_built_in_network,
             ..input(json!({"policyTypes": ["Ingress", "Egress"], "ingress": [rule]}))
         });
         for [p1, p2, _] in FAMILIES {
@@ -213,46 +213,50 @@ fn a_pod_on_a_bridge_can_neither_send_from_nor_answer_for_the_address_of_another
 }
 
 #[test]
-fn forged_sources_enter_neither_by_mac_address_nor_overlay_nor_another_link() {
+fn only_a_bridge_needs_a_pod_to_keep_its_mac_address() {
     for ports in [Ports::Routed, Ports::Bridged] {
         let world = World::with(ports);
-        let outside = (1, P1.1);
-        world.ip(outside.0, "addr add 10.244.1.2 dev eth0");
-        world.ip(outside.0, "route add 10.244.1.3 via 10.200.77.11");
-        for link in ["all", "lan"] {
-            let path = format!("/proc/sys/net/ipv4/conf/{link}/rp_filter");
-            world.inside(NODE.0, || std::fs::write(path, "0")).expect("set");
-        }
         world.ip(P2.0, "link set eth0 address 02:00:00:00:00:77");
-        for arrives in [true, false] {
-            // Only a bridge trusts MAC addresses.
-            world.check(P2, NODE, arrives || ports == Ports::Routed);
-            world.check(outside, P2, arrives);
-            for node in [NODE, (1, "10.200.77.99")] {
-                world.ip(outside.0, "addr del 10.244.1.2/32 dev eth0");
-                send(&world.socket(P1, 0), &world.socket(node, 8472), arrives);
-                world.ip(outside.0, "addr add 10.244.1.2 dev eth0");
-            }
-            world.enforce(&input(json!({"ingress": [{}]})));
+        world.check(P2, NODE, true);
+        world.enforce(&input(json!({"ingress": [{}]})));
+        world.check(P2, NODE, ports == Ports::Routed);
+    }
+}
+
+#[test]
+fn forged_sources_enter_neither_by_the_overlay_nor_by_another_link() {
+    let world = World::with(Ports::Routed);
+    let outside = (1, P1.1);
+    world.ip(outside.0, "addr add 10.244.1.2 dev eth0");
+    world.ip(outside.0, "route add 10.244.1.3 via 10.200.77.11");
+    for link in ["all", "lan"] {
+        let path = format!("/proc/sys/net/ipv4/conf/{link}/rp_filter");
+        world.inside(NODE.0, || std::fs::write(path, "0")).expect("set");
+    }
+    for arrives in [true, false] {
+        world.check(outside, P2, arrives);
+        for node in [NODE, (1, "10.200.77.99")] {
+            world.ip(outside.0, "addr del 10.244.1.2/32 dev eth0");
+            send(&world.socket(P1, 0), &world.socket(node, 8472), arrives);
+            world.ip(outside.0, "addr add 10.244.1.2 dev eth0");
         }
+        world.enforce(&input(json!({"ingress": [{}]})));
     }
 }
 
 #[test]
 fn an_unknown_address_has_no_network_unless_it_is_exempted() {
-    for ports in [Ports::Routed, Ports::Bridged] {
-        let world = World::with(ports);
-        let mut input = deny_all();
-        let unknown = input.local.pop().expect("a pod");
-        world.enforce(&input);
-        for arrives in [false, true] {
-            for [p1, p2, node] in FAMILIES {
-                for (from, to) in [(p1, p2), (p2, p1), (p2, node)] {
-                    world.check(from, to, arrives);
-                }
+    let world = World::with(Ports::Routed);
+    let mut input = deny_all();
+    let unknown = input.local.pop().expect("a pod");
+    world.enforce(&input);
+    for arrives in [false, true] {
+        for [p1, p2, node] in FAMILIES {
+            for (from, to) in [(p1, p2), (p2, p1), (p2, node)] {
+                world.check(from, to, arrives);
             }
-            world.apply(&exemption_rules(&unknown.addresses));
         }
+        world.apply(&exemption_rules(&unknown.addresses));
     }
 }
 

@@ -34,7 +34,7 @@ fn a_service_neither_redirects_nor_blocks_the_port_of_an_api_server() {
         }
     };
     for (endpoints, for_service) in [(&["10.244.1.2"][..], Some("tenant")), (&[], None)] {
-        // Without reservations, these are the rules that an earlier release leaves behind.
+        // Without reservations, these are the rules of an agent that didn't know the servers.
         let mut rules = Ruleset::new(ProxySettings::default());
         rules.set_service("ns/web", serde_json::from_value(service.clone()).ok());
         rules.set_slice("ns/web-1", None, Some(slice(endpoints)));

@@ -106,7 +106,7 @@ impl Machine<'_> {
                 throttled_nanoseconds: throttled_nanoseconds?,
             })
         };
-        let of_version = if self.is_v2 {
+        let for_version = if self.is_v2 {
             CgroupStatistics {
                 throttling: throttling(
                     "cpu.max",
@@ -148,7 +148,7 @@ impl Machine<'_> {
             threads: first_number(&file("pids", "pids.current")),
             interfaces: interfaces(&network.unwrap_or_default()),
             path,
-            ..of_version
+            ..for_version
         }
     }
 

@@ -1,13 +1,13 @@
 //! Writes the CNI configuration of the built-in pod network, and repairs its devices.
 //!
-//! Each pod has a routed veth pair, unless the node keeps the bridge of an earlier release; see `wiring.rs`.
+//! Each pod has a routed veth pair, so all its traffic passes the node's IP hooks. With pods on a bridge, Services
+//! and NetworkPolicies would need `br_netfilter` and nftables for bridges, which some kernels lack.
 //!
 //! Installers such as Istio's add their plugins to this file. The agent maintains only its own entries.
 
 use super::cni_cache::{Ports, ports_of_network};
 use super::cni_directories::write_launchers;
 use super::kernel::{apply, links};
-use super::wiring::{Evidence, Wiring, WiringFiles};
 use crate::config::NodeAgentConfig;
 use crate::host::NodeHost;
 use crate::programs::is_executable;
@@ -23,11 +23,10 @@ use std::path::{Path, PathBuf};
 /// The name of the CNI configuration file that the agent writes.
 pub const CNI_FILE: &str = "10-trireme.conflist";
 /// Its name from a boot until the network is configured. Runtimes don't load such a file.
-pub(super) const HIDDEN_FILE: &str = "10-trireme.conflist.inactive";
+pub(crate) const HIDDEN_FILE: &str = "10-trireme.conflist.inactive";
 const EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
-pub(super) const ROUTED: &str = "ptp";
-pub(super) const BRIDGED: &str = "bridge";
-const OWN_PLUGINS: [&str; 4] = [ROUTED, BRIDGED, "portmap", "bandwidth"];
+pub(crate) const ROUTED: &str = "ptp";
+const OWN_PLUGINS: [&str; 3] = [ROUTED, "portmap", "bandwidth"];
 
 pub(in crate::host) struct PodNetworkFiles {
     node_name: String,
@@ -37,7 +36,6 @@ pub(in crate::host) struct PodNetworkFiles {
     launchers_dir: Option<PathBuf>,
     /// Whether the runtime is known to have the plugin `bandwidth`. A missing plugin would fail every pod.
     limits_bandwidth: bool,
-    wiring: WiringFiles,
     /// The damaged CNI results that have been logged.
     damaged: Mutex<Vec<PathBuf>>,
 }
@@ -102,11 +100,8 @@ fn merged(own: &Value, found: &Value) -> Option<Value> {
     let mut list = (found["name"] == own["name"]).then(|| found.clone())?;
     list["cniVersion"] = own["cniVersion"].clone();
     let plugins = list["plugins"].as_array_mut()?;
-    let connects = |plugin: &Value| plugin["type"] == ROUTED || plugin["type"] == BRIDGED;
     for (index, plugin) in own["plugins"].as_array()?.iter().enumerate() {
-        let is_replaced =
-            |other: &Value| other["type"] == plugin["type"] || (connects(other) && connects(plugin));
-        match plugins.iter_mut().find(|other| is_replaced(other)) {
+        match plugins.iter_mut().find(|other| other["type"] == plugin["type"]) {
             Some(entry) => entry.clone_from(plugin),
             None => plugins.insert(index, plugin.clone()),
         }
@@ -114,21 +109,9 @@ fn merged(own: &Value, found: &Value) -> Option<Value> {
     Some(list)
 }
 
-/// Whether the built-in network attaches new pods to the bridge.
-///
-/// # Errors
-/// When damaged files leave that unknown.
-pub fn is_bridged(config: &NodeAgentConfig) -> io::Result<bool> {
-    Ok(wiring_files(config).decide(Evidence::Absent)? == Wiring::Bridged)
-}
-
-fn wiring_files(config: &NodeAgentConfig) -> WiringFiles {
-    WiringFiles::new(&config.node_name, &config.cni_conf_dir(), &config.data_dir)
-}
-
 /// Returns the node's CNI network name. Names differ by node, because nodes on one machine share
 /// the CNI result cache.
-pub(super) fn network_name(node_name: &str) -> String {
+pub(crate) fn network_name(node_name: &str) -> String {
     format!("trireme-{node_name}")
 }
 
@@ -174,14 +157,8 @@ impl PodNetworkFiles {
                 .map(|shared| shared.bin_dir.clone()),
             limits_bandwidth: config.external_runtime.is_none()
                 && is_executable(&config.cni_bin_dir().join("bandwidth")),
-            wiring: wiring_files(config),
             damaged: Mutex::default(),
         }
-    }
-
-    /// Whether the configuration attaches new pods to the bridge.
-    pub fn is_bridged(&self) -> io::Result<bool> {
-        Ok(self.wiring.decide(Evidence::Absent)? == Wiring::Bridged)
     }
 
     /// Configures the network for new pods, and reconnects running pods if their devices or routes were changed.
@@ -204,14 +181,11 @@ impl PodNetworkFiles {
         for file in damaged.iter().filter(|file| !logged.contains(file)) {
             tracing::warn!(file = %file.display(), "failed to read a CNI result, so its pod's network isn't repaired");
         }
-        // No pod runs before the network's first configuration after a boot.
-        let unknown = damaged.first().filter(|_| self.leases_dir.exists());
-        let pods = Evidence::for_pods(&ports, unknown.map(PathBuf::as_path));
-        self.write(ranges, mtu, pods)
+        self.write(ranges, mtu)
     }
 
     /// Writes the configuration if the agent's entries differ.
-    fn write(&self, ranges: &[IpNet], mtu: u32, pods: Evidence) -> io::Result<()> {
+    fn write(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()> {
         let everything = ranges.iter().map(|range| match range {
             IpNet::V4(_) => json!({"dst": "0.0.0.0/0"}),
             IpNet::V6(_) => json!({"dst": "::/0"}),
@@ -221,25 +195,13 @@ impl PodNetworkFiles {
             .iter()
             .map(|range| json!([{"subnet": range.to_string()}]))
             .collect();
-        let wiring = self.wiring.decide(pods)?;
-        self.wiring.remember(wiring);
-        let mut connection = if wiring == Wiring::Bridged {
-            json!({
-                "type": BRIDGED,
-                "bridge": POD_BRIDGE,
-                "isGateway": true,
-                "forceAddress": true,
-                "hairpinMode": true,
-                "promiscMode": false,
-            })
-        } else {
-            json!({"type": ROUTED})
-        };
-        // The service proxy's rules do the masquerading.
-        connection["ipMasq"] = false.into();
-        connection["mtu"] = mtu.into();
-        connection["ipam"] =
-            json!({"type": "host-local", "dataDir": self.leases_dir, "ranges": ranges, "routes": routes});
+        let connection = json!({
+            "type": ROUTED,
+            // The service proxy's rules do the masquerading.
+            "ipMasq": false,
+            "mtu": mtu,
+            "ipam": {"type": "host-local", "dataDir": self.leases_dir, "ranges": ranges, "routes": routes},
+        });
         let mut conf = json!({
             "cniVersion": "0.4.0",
             "name": network_name(&self.node_name),
@@ -280,10 +242,9 @@ fn update(path: &Path, own: Value) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::{
-        ActiveNetwork, CNI_FILE, Evidence, HIDDEN_FILE, Mutex, Path, PodNetworkFiles, Value, WiringFiles, fs,
-        json, network_in, remove_configuration,
+        ActiveNetwork, CNI_FILE, HIDDEN_FILE, Mutex, Path, PodNetworkFiles, Value, fs, json, network_in,
+        remove_configuration,
     };
-    use nodeagent_core::PodPort;
 
     fn files_in(dir: &Path) -> PodNetworkFiles {
         PodNetworkFiles {
@@ -292,7 +253,6 @@ mod tests {
             leases_dir: dir.to_owned(),
             launchers_dir: None,
             limits_bandwidth: true,
-            wiring: WiringFiles::new("a", dir, dir),
             damaged: Mutex::default(),
         }
     }
@@ -303,7 +263,7 @@ mod tests {
         let files = files_in(dir.path());
         let path = dir.path().join(CNI_FILE);
         let written = |mtu| {
-            files.write(&[], mtu, Evidence::Absent).unwrap();
+            files.write(&[], mtu).unwrap();
             fs::read_to_string(&path).unwrap()
         };
         let mut list: Value = written(1500).parse().unwrap();
@@ -327,48 +287,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_keeps_the_bridge_of_an_earlier_release_until_its_file_and_its_record_are_deleted() {
-        let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path();
-        let path = dir.join(CNI_FILE);
-        let plugins = |ports: &[PodPort]| {
-            let pods = Evidence::for_pods(ports, None);
-            files_in(dir).write(&[], 1500, pods).unwrap();
-            let list: Value = fs::read_to_string(&path).unwrap().parse().unwrap();
-            let plugins = list["plugins"].as_array().unwrap().iter();
-            Vec::from_iter(plugins.map(|plugin| plugin["type"].as_str().unwrap())).join(" ")
-        };
-        assert_eq!(plugins(&[]), "ptp portmap bandwidth");
-        fs::write(&path, "").unwrap();
-        assert_eq!(plugins(&[]), "ptp portmap bandwidth");
-
-        let released = json!({"name": "trireme-a", "plugins": [{"type": "bridge"}, {"type": "istio-cni"}]});
-        fs::write(&path, released.to_string()).unwrap();
-        assert_eq!(plugins(&[]), "bridge portmap bandwidth istio-cni");
-        // A boot hides the file.
-        fs::rename(&path, dir.join(HIDDEN_FILE)).unwrap();
-        assert!(files_in(dir).is_bridged().unwrap());
-        assert_eq!(plugins(&[]), "bridge portmap bandwidth istio-cni");
-        let routed = PodPort::routed("veth1", Vec::new()).unwrap();
-        assert_eq!(plugins(&[routed]), "ptp portmap bandwidth istio-cni");
-
-        fs::remove_file(&path).unwrap();
-        let bridged = PodPort::bridged("veth1", "02:00:00:00:00:0a").unwrap();
-        assert_eq!(plugins(&[bridged]), "bridge portmap bandwidth");
-        fs::write(&path, "").unwrap();
-        assert_eq!(plugins(&[]), "bridge portmap bandwidth");
-        fs::remove_file(&path).unwrap();
-        assert_eq!(plugins(&[]), "bridge portmap bandwidth");
-        fs::remove_file(&path).unwrap();
-        fs::remove_file(dir.join("pod-network.json")).unwrap();
-        assert_eq!(plugins(&[]), "ptp portmap bandwidth");
-    }
-
-    #[test]
     fn a_configuration_that_delegates_to_ours_is_not_foreign() {
         use ActiveNetwork::{BuiltIn, Extended, Foreign};
         for (file, content, expected) in [
-            (CNI_FILE, r#"{"plugins": [{"type": "bridge"}]}"#, BuiltIn),
+            (CNI_FILE, r#"{"plugins": [{"type": "ptp"}]}"#, BuiltIn),
             (CNI_FILE, r#"{"plugins": [{"type": "linkerd-cni"}]}"#, Extended),
             ("0.conf", r#"{"delegates": [{"name": "trireme-a"}]}"#, Extended),
             (
@@ -390,7 +312,7 @@ mod tests {
         let theirs = r#"{"name": "theirs"}"#;
         fs::write(dir.join(CNI_FILE), theirs).unwrap();
         remove_configuration(dir, "a").unwrap();
-        files.write(&[], 1500, Evidence::Absent).unwrap();
+        files.write(&[], 1500).unwrap();
         assert_eq!(
             fs::read_to_string(dir.join(format!("{CNI_FILE}.replaced-1"))).unwrap(),
             theirs

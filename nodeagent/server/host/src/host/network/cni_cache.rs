@@ -10,7 +10,7 @@ const RESULTS: &str = "/var/lib/cni/results";
 
 /// What some results say about the ports of their sandboxes.
 #[derive(Default)]
-pub(super) struct Ports {
+pub(crate) struct Ports {
     pub ports: Vec<PodPort>,
     /// The results that name no port.
     pub damaged: Vec<PathBuf>,
@@ -29,7 +29,7 @@ pub async fn port_of_sandbox(sandbox_id: &str) -> io::Result<PodPort> {
 }
 
 /// Returns the ports of all sandboxes in a network. Some may no longer exist.
-pub(super) async fn ports_of_network(network: &str) -> io::Result<Ports> {
+pub(crate) async fn ports_of_network(network: &str) -> io::Result<Ports> {
     ports(|name| is_of_network(name, network)).await
 }
 

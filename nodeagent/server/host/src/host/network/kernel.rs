@@ -5,7 +5,7 @@ use netlink::{Change, Kernel, Route, call};
 use nodeagent_core::{Links, ROUTE_PROTOCOL};
 use std::io;
 
-pub(super) async fn links() -> io::Result<Links> {
+pub(crate) async fn links() -> io::Result<Links> {
     call(TIMEOUT, Kernel::links).await.map(Links)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A sysctl is absent while its kernel module or device is. One that can't be read isn't absent.
 
-use nodeagent_core::{Family, OVERLAY, POD_BRIDGE, TUNNEL};
+use nodeagent_core::{Family, OVERLAY, TUNNEL};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -114,16 +114,6 @@ pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
         if let Err(error) = loosen(device) {
             tracing::warn!(device, %error, "failed to loosen reverse path filtering");
         }
-    }
-}
-
-/// Makes the machine ignore router advertisements from pods (CVE-2020-10749). Only newer versions of the CNI
-/// plugin do that, and a repaired bridge isn't the plugin's. Does nothing without the bridge or without IPv6.
-pub fn ignore_routers_among_pods() -> io::Result<()> {
-    let file = format!("/proc/sys/net/ipv6/conf/{POD_BRIDGE}/accept_ra");
-    match read(&file)? {
-        None | Some(0) => Ok(()),
-        Some(_) => set(&file, "0"),
     }
 }
 

@@ -30,14 +30,14 @@ pub(super) async fn find(
     volume: &Volume,
     name: &str,
 ) -> Result<BoundClaim, MountError> {
-    let of_claim =
+    let claim_error =
         |error: MountError| MountError::Claim(format!("{}/{name}", model.namespace), Box::new(error));
-    let unread = |error: MountError| of_claim(MountError::ClaimUnread(Box::new(error)));
+    let unread = |error: MountError| claim_error(MountError::ClaimUnread(Box::new(error)));
     let found = context.objects.claim(&model.namespace, name).await;
     let found = found.map_err(|error| unread(error.into()))?;
     let (claim, bound) =
         found.ok_or_else(|| unread(MountError::NotFound("persistentvolumeclaims", name.to_owned())))?;
-    let bound = bound.ok_or_else(|| of_claim(MountError::Unbound))?;
+    let bound = bound.ok_or_else(|| claim_error(MountError::Unbound))?;
     check_binding(model, volume, &claim, &bound)?;
     let volume = ClaimedVolume::new(model, volume, &bound)?;
     Ok(BoundClaim { claim, bound, volume })
@@ -75,7 +75,7 @@ pub(super) async fn set_up(
     if *is_exclusive && sharing::is_used_by_others(context, &model.uid, &found.volume).await? {
         return Err(found.failed(Step::Exclusion, MountError::Exclusive));
     }
-    let mut mounted = mount(context, model, dir, name, found).await?;
+    let mut mounted = mount(context, model, dir, found).await?;
     let _guard = match guard {
         Some(guard) => guard,
         None => sharing::lock(context, bound).await,
@@ -100,7 +100,6 @@ async fn mount(
     context: &Context,
     model: &PodModel,
     dir: &PodDirectory,
-    name: &str,
     BoundClaim { bound, volume, .. }: &BoundClaim,
 ) -> Result<MountedVolume, MountError> {
     let (path, kind) = match &volume.source {
@@ -113,7 +112,7 @@ async fn mount(
                 .volumes()
                 .any(|other| other.nfs.is_some() && other.name == volume.name);
             let unique = format!("{}{}", volume.name, if is_taken { "_pv" } else { "" });
-            return mount_nfs(context, dir, share, name, &unique).await;
+            return mount_nfs(context, dir, share, &unique).await;
         }
         PersistentSource::Local(source) if volume.is_block => {
             local::check_path(context, volume, Path::new(&source.path), "BlockDevice").await?;

@@ -314,7 +314,7 @@ async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<
         if let Some(staged_dir) =
             csi_staging::dir(context, &driver, record, csi_records::is_block(dir)).await?
         {
-            // Earlier releases didn't write this record.
+            // A staged volume may have no record, and only one with a record is unstaged.
             csi_records::save(context, &staged_dir, record).await?;
         }
     }

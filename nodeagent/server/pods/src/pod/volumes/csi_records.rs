@@ -10,8 +10,8 @@
 //! | `plugins/kubernetes.io/csi/volumeDevices/NAME/data` | `plugins/kubernetes.io/csi/volumeDevices/staging/NAME` |
 //!
 //! The first is a pod's hold. It keeps a volume attached and staged, even while the pod only waits for it.
-//! The last two are for block volumes. Earlier releases used the two above for these, and what is there stays
-//! there. A volume whose record can't be read counts as in use.
+//! The last two are for block volumes. A stored block volume may be in the two above these. It stays there,
+//! because its driver knows it by those paths. A volume whose record can't be read counts as in use.
 
 use crate::pod::directory;
 use disk::{Checkpoint, CheckpointError};

@@ -47,7 +47,7 @@ pub(super) async fn stage(
     request: NodeStageVolumeRequest,
 ) -> Result<(), MountError> {
     let path = csi_records::staging_path(context, dir);
-    // Earlier releases have left only the staging path.
+    // A staged volume may have its staging path, but no record.
     let is_first = directory::entries(context, dir).await?.is_empty();
     // Record first: the driver may stage the volume even if the call times out or the agent dies.
     csi_records::save(context, dir, record).await?;

@@ -26,11 +26,15 @@ pub(super) async fn set_up(context: &Context, path: &str, kind: &str) -> Result<
 }
 
 /// The nodes of a local cluster share these with their host, whose users keep files there.
-const OF_USERS: [&str; 4] = ["/tmp", "/home", "/root", "/dev/shm"];
+const USER_DIRECTORIES: [&str; 4] = ["/tmp", "/home", "/root", "/dev/shm"];
 
-/// A volume in a directory of [`OF_USERS`] that no user has created belongs to one node, and is below `own`.
+/// A volume in a directory of [`USER_DIRECTORIES`] that no user has created belongs to one node, and is below `own`.
 async fn locate(context: &Context, own: &Path, path: &Path) -> io::Result<PathBuf> {
-    let is_of_users = |directory: &Path| OF_USERS.iter().any(|shared| directory == Path::new(shared));
+    let is_of_users = |directory: &Path| {
+        USER_DIRECTORIES
+            .iter()
+            .any(|shared| directory == Path::new(shared))
+    };
     if let Some(top) = path.ancestors().find(|top| top.parent().is_some_and(is_of_users))
         && (context.host.status(&inside(own, top)).await?.is_some()
             || context.host.status(top).await?.is_none())

@@ -39,7 +39,7 @@ pub(super) async fn set_up(
     } else if !host.is_mount_point(&target).await? {
         apply_fs_group(context, model, volume, &source).await?;
     }
-    // A bind mount would show empty directories in place of data that earlier releases have shown.
+    // A bind mount would show empty directories in place of the file systems that are mounted inside.
     // So the runtime gets the directory itself.
     if !is_device && host.has_inner_mounts(&source).await? {
         if !options.is_empty() {

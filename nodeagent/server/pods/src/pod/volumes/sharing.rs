@@ -18,7 +18,7 @@ pub(super) async fn is_used_by_others(
     uid: &str,
     volume: &ClaimedVolume,
 ) -> io::Result<bool> {
-    // Earlier releases recorded only the path.
+    // A stored record may have only the path, without the PersistentVolume's name.
     let origin = match &volume.source {
         PersistentSource::Local(local) => Some(local.path.as_str()),
         _ => None,

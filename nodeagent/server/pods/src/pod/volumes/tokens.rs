@@ -13,7 +13,7 @@ use tokio::time::{Duration, Instant};
 
 /// A token is rotated after this fraction of its lifetime, or after a day if that is sooner.
 const ROTATE_AFTER: f64 = 0.8;
-const MAX_ROTATION_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const MAX_ROTATION_INTERVAL: Duration = Duration::from_hours(24);
 /// A token has the times of its server's clock. Clocks that differ by this much make it suspect.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_mins(5);
 /// How long a token is used whose times don't fit the node's clock. The wrong clock may be corrected any time.
@@ -170,12 +170,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_token_from_a_wrong_clock_is_replaced_soon() {
         let now = Timestamp::UNIX_EPOCH + HOUR * 100;
-        let [right, of_early_server, of_late_server] = [now, now + HOUR * 2, now - HOUR * 2]
+        let [right, from_early_server, from_late_server] = [now, now + HOUR * 2, now - HOUR * 2]
             .map(|issued| Token::new(String::new(), HOUR, Some(issued + HOUR), now));
         assert!(right.is_due(now - HOUR) && right.is_due(now + HOUR));
-        assert!(!of_early_server.is_due(now));
+        assert!(!from_early_server.is_due(now));
         tokio::time::advance(SUSPECT_INTERVAL).await;
         let later = now + SUSPECT_INTERVAL;
-        assert!(!right.is_due(later) && of_early_server.is_due(later) && of_late_server.is_due(later));
+        assert!(!right.is_due(later) && from_early_server.is_due(later) && from_late_server.is_due(later));
     }
 }
