@@ -69,10 +69,10 @@ fn results(claim: &ResourceClaim) -> &[DeviceRequestAllocationResult] {
 
 /// When the pods that use this device must be evicted, or `None` if they may keep running.
 fn deadline(allocated: &DeviceRequestAllocationResult, observed: &Observed) -> Option<Timestamp> {
-    let of_pool = |slice: &&Arc<ResourceSlice>| {
+    let is_in_pool = |slice: &&Arc<ResourceSlice>| {
         slice.spec.driver == allocated.driver && slice.spec.pool.name == allocated.pool
     };
-    let pool = observed.slices.iter().filter(of_pool);
+    let pool = observed.slices.iter().filter(is_in_pool);
     // Ignore slices of older pool generations, which are about to be deleted.
     let newest = pool.clone().map(|slice| slice.spec.pool.generation).max()?;
     let devices = pool

@@ -27,8 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Prefixes that distinguish pod keys from claim keys in the work queue. Object names can't contain a colon.
-const OF_POD: &str = "pod:";
-const OF_CLAIM: &str = "claim:";
+const POD_PREFIX: &str = "pod:";
+const CLAIM_PREFIX: &str = "claim:";
 /// The delay before rechecking a claim that has the finalizer but no allocation. The scheduler adds the
 /// finalizer just before it allocates, so a claim that is unchanged after this delay was abandoned.
 const SETTLED: Duration = Duration::from_secs(2);
@@ -124,7 +124,7 @@ fn key(prefix: &str, namespace: &str, name: &str) -> Key {
 }
 
 fn pod_key(pod: &Pod) -> Key {
-    key(OF_POD, pod.metadata.namespace(), pod.metadata.name())
+    key(POD_PREFIX, pod.metadata.namespace(), pod.metadata.name())
 }
 
 /// The key of a pod that may need claims, and those of the claims of a pod that has ended or was replaced.
@@ -136,7 +136,7 @@ fn keys_of_pod(change: &Change<Pod>) -> Vec<Key> {
     let gone = change.old.as_deref().filter(is_gone);
     for pod in gone.into_iter().chain(new.filter(|pod| plan::is_done(pod))) {
         let names = plan::claim_names(pod).chain(plan::extended_claim_name(pod));
-        keys.extend(names.map(|name| key(OF_CLAIM, pod.metadata.namespace(), name)));
+        keys.extend(names.map(|name| key(CLAIM_PREFIX, pod.metadata.namespace(), name)));
     }
     keys
 }
@@ -165,9 +165,9 @@ impl Controller for ResourceClaimController {
             let namespace = claim.metadata.namespace();
             let name = claim.metadata.name();
             let owner = claim.metadata.controller().filter(|owner| owner.kind == "Pod");
-            let owner = owner.map(|owner| key(OF_POD, namespace, &owner.name));
+            let owner = owner.map(|owner| key(POD_PREFIX, namespace, &owner.name));
             let mut keys: Vec<Key> = owner.into_iter().collect();
-            keys.push(key(OF_CLAIM, namespace, name));
+            keys.push(key(CLAIM_PREFIX, namespace, name));
             if plan::has_devices(claim) {
                 // Pods that were bound without the scheduler need this controller to reserve the
                 // claim for them.
@@ -188,10 +188,10 @@ impl Controller for ResourceClaimController {
 
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
-            if let Some(name) = key.name.strip_prefix(OF_POD) {
+            if let Some(name) = key.name.strip_prefix(POD_PREFIX) {
                 return Ok(self.plan_pod(&Key::new(&key.namespace, name)));
             }
-            let name = key.name.strip_prefix(OF_CLAIM).unwrap_or(&key.name);
+            let name = key.name.strip_prefix(CLAIM_PREFIX).unwrap_or(&key.name);
             self.plan_claim(&Key::new(&key.namespace, name), context).await
         })
     }

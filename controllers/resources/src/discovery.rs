@@ -40,10 +40,10 @@ pub struct Resources {
 impl Resources {
     /// The resource of a kind in any version. As upstream, the kind may also be in lower case.
     pub fn by_kind(&self, group: &str, kind: &str) -> Option<&Discovered> {
-        let of_group = || self.all.iter().filter(|found| found.resource.group == group);
-        of_group()
+        let in_group = || self.all.iter().filter(|found| found.resource.group == group);
+        in_group()
             .find(|found| found.resource.kind == kind)
-            .or_else(|| of_group().find(|found| found.resource.kind.to_lowercase() == kind))
+            .or_else(|| in_group().find(|found| found.resource.kind.to_lowercase() == kind))
     }
 
     pub fn failed_groups(&self) -> impl Iterator<Item = &str> {

@@ -1,7 +1,7 @@
 //! Distinguishes the short default `not-ready` and `unreachable` tolerations from those that a user wrote.
 //! A short default says when a pod may get a replacement, and not when it is deleted.
 //!
-//! Admission adds them to the pods of ReplicaSets, and earlier releases added them to all pods. Nothing marks
+//! Admission adds them to the pods of ReplicaSets, and any other stored pod may have them too. Nothing marks
 //! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. Other pods'
 //! tolerations count as defaults only if they are exactly the two that admission appends.
 

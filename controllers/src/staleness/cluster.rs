@@ -247,7 +247,7 @@ impl Cluster {
                 continue;
             }
             let phase = controllers_runtime::pod_state::phase(&pod).to_owned();
-            let of_job = pod.metadata.controller().is_some_and(|owner| owner.kind == "Job");
+            let belongs_to_job = pod.metadata.controller().is_some_and(|owner| owner.kind == "Job");
             let confirmed = pod.metadata.deletion_grace_period_seconds == Some(0);
             if pod.metadata.is_terminating() {
                 if !confirmed {
@@ -260,7 +260,7 @@ impl Cluster {
                 let running =
                     json!({"spec": {"nodeName": node}, "status": {"phase": "Running", "conditions": ready}});
                 self.api.change("pods", namespace, name, running);
-            } else if of_job && phase == "Running" {
+            } else if belongs_to_job && phase == "Running" {
                 self.api
                     .change("pods", namespace, name, json!({"status": {"phase": "Succeeded"}}));
             }

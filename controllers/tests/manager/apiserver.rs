@@ -261,7 +261,7 @@ async fn endpoints_follow_the_zone_of_their_node() {
         .await
         .unwrap();
     let slices: Api<EndpointSlice> = Api::namespaced(cluster.client.clone(), "default");
-    let of_web = ListParams::default().labels("kubernetes.io/service-name=web");
+    let web_slices = ListParams::default().labels("kubernetes.io/service-name=web");
     for zone in ["a", "b"] {
         let patch = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": zone}}});
         nodes
@@ -269,7 +269,7 @@ async fn endpoints_follow_the_zone_of_their_node() {
             .await
             .unwrap();
         wait(&format!("an endpoint in zone {zone}"), || async {
-            let slice = slices.list(&of_web).await.ok()?.items.pop()?;
+            let slice = slices.list(&web_slices).await.ok()?.items.pop()?;
             slice.endpoints?.pop()?.zone.filter(|found| found == zone)
         })
         .await;

@@ -33,7 +33,7 @@ pub(crate) fn allowed_passes(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo
         + preferred
         + pod.images.len()
         + pod.claims.len();
-    let of_spread = pod
+    let from_spread = pod
         .spread
         .iter()
         .map(|constraint| 1 + constraint.selector.size() + required);
@@ -41,7 +41,7 @@ pub(crate) fn allowed_passes(cluster: &Cluster, volumes: &Volumes, pod: &PodInfo
         .affinity
         .terms()
         .map(AffinityTerm::size)
-        .chain(of_spread)
+        .chain(from_spread)
         .sum();
     let for_volumes = volumes.needs(pod).map_or(0, |needs| needs.size());
     if for_nodes + for_pods + for_volumes <= ORDINARY_RULES {

@@ -1,16 +1,11 @@
 //! A node as the scheduler sees it.
 
 use crate::resources::{Amounts, Resources, Scalars};
-use k8s_openapi::api::core::v1::{Node, NodeStatus, Taint};
-use kuberules::declared_features::RESTART_ALL_CONTAINERS;
+use k8s_openapi::api::core::v1::{Node, Taint};
 use kuberules::folder_volumes::VOLUMES_DIRECTORY;
 use kuberules::selector::Labels;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The `kubeletVersion` of the agents of Trireme's first release.
-/// They declare no features, but take all pods.
-const FIRST_RELEASE: &str = "v1.36.0";
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeInfo {
@@ -50,20 +45,12 @@ impl NodeInfo {
                 .annotations
                 .as_ref()
                 .is_some_and(|all| all.contains_key(VOLUMES_DIRECTORY)),
-            declared_features: status.map(declared_features).unwrap_or_default(),
+            declared_features: status
+                .and_then(|status| status.declared_features.clone())
+                .unwrap_or_default(),
             allocatable: resources.amounts,
             scalars: resources.scalars,
             images: Arc::new(images),
         }
-    }
-}
-
-fn declared_features(status: &NodeStatus) -> Vec<String> {
-    match (&status.declared_features, &status.node_info) {
-        (Some(features), _) => features.clone(),
-        (None, Some(info)) if info.kubelet_version == FIRST_RELEASE => {
-            vec![RESTART_ALL_CONTAINERS.to_owned()]
-        }
-        (None, _) => Vec::new(),
     }
 }

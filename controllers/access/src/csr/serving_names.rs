@@ -18,7 +18,7 @@ use trireme_tls::AltName;
 pub const API_SERVER_LABEL: &str = "node-restriction.kubernetes.io/api-server";
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// The names and addresses that are in every API server's certificate.
-const OF_API_SERVERS: [&str; 4] = ["kubernetes", "localhost", "127.0.0.1", "::1"];
+const API_SERVER_NAMES: [&str; 4] = ["kubernetes", "localhost", "127.0.0.1", "::1"];
 
 /// The objects that own names or addresses in the cluster. Requested names are checked against them, so they
 /// must include all that share a [normalized] host with the requesting node.
@@ -136,7 +136,7 @@ impl Owners {
         let live = subsets.flat_map(|subset| subset.addresses.iter().flatten());
         live.map(|address| address.ip.as_str())
             .chain(self.api_server_names.iter().map(String::as_str))
-            .chain(OF_API_SERVERS)
+            .chain(API_SERVER_NAMES)
             .any(|name| host.is(name))
     }
 }

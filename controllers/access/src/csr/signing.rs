@@ -22,7 +22,7 @@ const MIN_VALIDITY: Duration = Duration::from_secs(600);
 /// A certificate is valid from this long before its issue.
 const BACKDATING: Duration = Duration::from_secs(300);
 /// From this validity on, the backdating counts as a part of it. Source: `PermissiveSigningPolicy` (1.36).
-const LONG_VALIDITY: Duration = Duration::from_secs(8 * 3600);
+const LONG_VALIDITY: Duration = Duration::from_hours(8);
 
 /// Issues the certificate, or marks the CSR as failed if its signer rejects it.
 ///

@@ -88,10 +88,10 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut assigned = Vec::new();
     for address_type in families {
         if let Some(shares) = &observed.shares {
-            let of_type = groups
+            let same_type = groups
                 .iter_mut()
                 .filter(|(group, _)| group.address_type == address_type);
-            let ready = of_type.flat_map(|(_, endpoints)| endpoints).filter(|endpoint| {
+            let ready = same_type.flat_map(|(_, endpoints)| endpoints).filter(|endpoint| {
                 endpoint
                     .conditions
                     .as_ref()

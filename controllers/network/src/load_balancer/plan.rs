@@ -444,7 +444,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Whether the Service may be serving the port. A status that an earlier release wrote lists no ports.
+    /// Whether the Service may be serving the port. A stored status may list no ports.
     fn may_hold(&self, port: &Port) -> bool {
         !self.waits && (self.held.is_empty() || self.held.contains(port))
     }

@@ -91,16 +91,16 @@ impl<'a> Taken<'a> {
     /// Returns the lowest `wanted` port that is in use on this node, with a description of what uses it.
     pub fn first(&self, node: &Node, wanted: &BTreeSet<Port>) -> Option<(Port, String)> {
         let listed = node.metadata.annotation(HOST_PORTS).unwrap_or_default();
-        let of_machine = listed.split(',').filter_map(|text| {
+        let machine_ports = listed.split(',').filter_map(|text| {
             let (protocol, number) = text.trim().split_once('/')?;
             Some((protocol.to_owned(), number.parse().ok()?))
         });
-        let of_pods = self
+        let pod_ports = self
             .by_pods
             .get(node.metadata.name())
             .into_iter()
             .flat_map(BTreeMap::keys);
-        let used: BTreeSet<Port> = of_machine.chain(of_pods.cloned()).collect();
+        let used: BTreeSet<Port> = machine_ports.chain(pod_ports.cloned()).collect();
         used.intersection(wanted)
             .find_map(|port| Some((port.clone(), self.by(node, port)?)))
     }

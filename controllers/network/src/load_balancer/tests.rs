@@ -301,8 +301,8 @@ fn a_controller_that_keeps_emptying_the_status_gets_the_service() {
 #[test]
 fn a_new_service_that_asks_for_an_address_is_left_to_others() {
     let annotated = |key: &str, value: &str| json!({"metadata": {"annotations": {key: value}}});
-    let of_node = service("web", 80, json!({"spec": {"loadBalancerIP": "10.0.0.1"}}));
-    assert_eq!(given(&plan(&observed(&of_node))).len(), 2);
+    let at_node_address = service("web", 80, json!({"spec": {"loadBalancerIP": "10.0.0.1"}}));
+    assert_eq!(given(&plan(&observed(&at_node_address))).len(), 2);
     let azure = "service.beta.kubernetes.io/azure-load-balancer-internal";
     let served = after(&plan(&observed(&service("web", 80, annotated(azure, "false")))));
     for request in [

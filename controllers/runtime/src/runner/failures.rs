@@ -20,9 +20,9 @@ pub(super) struct Failures {
 
 impl Failures {
     /// Records a failure, with its message if a write failed. Returns whether it is worth a warning.
-    pub(super) fn record_error(&mut self, of_write: Option<String>) -> bool {
-        if of_write.is_some() {
-            self.last_write = of_write;
+    pub(super) fn record_error(&mut self, write_error: Option<String>) -> bool {
+        if write_error.is_some() {
+            self.last_write = write_error;
         }
         self.since.get_or_insert_with(Instant::now).elapsed() >= WARN_THRESHOLD
     }

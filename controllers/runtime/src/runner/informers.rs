@@ -1,4 +1,7 @@
 //! One informer for each kind, shared by all controllers.
+//!
+//! A controller waits only for the caches that its constructor asks for. So a kind that can't be listed stops only the
+//! controllers that read it.
 
 use super::cache::{AnyCache, Cache, Expectation};
 use crate::object::{Key, Object, ResourceType};

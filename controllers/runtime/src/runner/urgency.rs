@@ -1,4 +1,7 @@
 //! How soon a change must lead to a plan.
+//!
+//! Under load, changes that only report progress are collected, so that one write covers several. A changed spec, and a
+//! pod that fails or stops being ready, never wait, because availability depends on them.
 
 use crate::object::{MetaView, Object};
 use crate::pod_state::{self, Silence};

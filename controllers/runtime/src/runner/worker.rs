@@ -26,7 +26,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The cap on requeue delays. A key that requests a longer delay is reconciled after a day, and
 /// then requests the rest.
-const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
+const DELAY_MAX: Duration = Duration::from_hours(24);
 
 /// Why a key must be tried again.
 #[derive(Debug, thiserror::Error)]

@@ -2,6 +2,8 @@
 //! The drivers' external attachers act on them.
 //!
 //! Follows `pkg/controller/volume/attachdetach` (1.36).
+//!
+//! A pod counts only if its claim has the uid in the volume's `claimRef`, because a reused name is another object.
 
 mod caches;
 mod disk;
@@ -56,10 +58,10 @@ impl AttachmentController {
             Some(disk) => (caches.users(disk), caches.attachments_of(disk)),
             None => (Vec::new(), caches.orphans(key)),
         };
-        let of_users = users.iter().map(|user| pod_state::node(&user.pod));
-        let of_attachments = attachments.iter().map(|found| found.spec.node_name.as_str());
-        let nodes = of_users
-            .chain(of_attachments)
+        let user_nodes = users.iter().map(|user| pod_state::node(&user.pod));
+        let attached_nodes = attachments.iter().map(|found| found.spec.node_name.as_str());
+        let nodes = user_nodes
+            .chain(attached_nodes)
             .filter_map(|name| Some((name.to_owned(), caches.nodes.get(&Key::cluster(name))?)))
             .collect();
         let driver = disk

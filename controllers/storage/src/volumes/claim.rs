@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a pending claim repeats its event, because events expire after an hour. Upstream uses 15 s.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(15 * 60);
+const RECHECK_INTERVAL: Duration = Duration::from_mins(15);
 
 pub struct Observed {
     pub claim: Arc<PersistentVolumeClaim>,

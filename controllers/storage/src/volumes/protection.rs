@@ -16,9 +16,9 @@ use kubeclient::Index;
 use live_pods::LivePods;
 use std::sync::Arc;
 
-const OF_CLAIMS: &str = "kubernetes.io/pvc-protection";
-const OF_VOLUMES: &str = "kubernetes.io/pv-protection";
-const OF_ATTRIBUTES: &str = "kubernetes.io/vac-protection";
+const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
+const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
+const ATTRIBUTES_FINALIZER: &str = "kubernetes.io/vac-protection";
 
 /// Adds the finalizer to an object, or removes it once the object is terminating and no longer in use.
 pub fn protect<K: Object>(object: &K, finalizer: &str, in_use: bool) -> Plan {
@@ -73,7 +73,7 @@ impl Controller for ClaimProtection {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_where(&self.claims, |claim| needs_sync(claim, OF_CLAIMS));
+        watches.objects_where(&self.claims, |claim| needs_sync(claim, CLAIM_FINALIZER));
         watches.on(&self.pods, |change| {
             // A pod that ended or was deleted may have been the last one that used its PVCs.
             let ended = change
@@ -98,12 +98,12 @@ impl Controller for ClaimProtection {
             let used = |pods: &[Arc<Pod>]| pods.iter().any(|pod| uses(pod, &claim));
             let is_cached = used(&self.pods_by_claim.get(&key.to_string()));
             let mut in_use = is_cached;
-            if !in_use && claim.metadata.is_terminating() && claim.metadata.has_finalizer(OF_CLAIMS) {
+            if !in_use && claim.metadata.is_terminating() && claim.metadata.has_finalizer(CLAIM_FINALIZER) {
                 // The cache may be stale, so list the pods from the API server before removing the finalizer.
                 in_use = used(&self.live.list(&context.client, &key.namespace).await?);
             }
             in_use &= !context.injected_bug.is(support::Bug::ClaimUnprotected);
-            let mut plan = protect(claim.as_ref(), OF_CLAIMS, in_use);
+            let mut plan = protect(claim.as_ref(), CLAIM_FINALIZER, in_use);
             if in_use && !is_cached {
                 plan.schedule_requeue(UNCACHED_RECHECK);
             }
@@ -130,13 +130,19 @@ impl Controller for VolumeProtection {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_where(&self.volumes, |volume| needs_sync(volume, OF_VOLUMES));
+        watches.objects_where(&self.volumes, |volume| needs_sync(volume, VOLUME_FINALIZER));
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {
         let volume = self.volumes.get(key);
         volume
-            .map(|volume| protect(volume.as_ref(), OF_VOLUMES, volume_phase(&volume) == "Bound"))
+            .map(|volume| {
+                protect(
+                    volume.as_ref(),
+                    VOLUME_FINALIZER,
+                    volume_phase(&volume) == "Bound",
+                )
+            })
             .unwrap_or_default()
     }
 }
@@ -187,7 +193,7 @@ impl Controller for AttributesClassProtection {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_where(&self.classes, |class| needs_sync(class, OF_ATTRIBUTES));
+        watches.objects_where(&self.classes, |class| needs_sync(class, ATTRIBUTES_FINALIZER));
         watches.on(&self.claims, |change| {
             let before = change
                 .old
@@ -205,10 +211,11 @@ impl Controller for AttributesClassProtection {
         let Some(class) = self.classes.get(key) else {
             return Plan::nothing();
         };
-        let of_claim = |claim: &Arc<PersistentVolumeClaim>| classes_of_claim(claim).contains(&&key.name);
-        let of_volume = |volume: &Arc<PersistentVolume>| class_of_volume(volume) == Some(&key.name);
+        let claim_uses_it = |claim: &Arc<PersistentVolumeClaim>| classes_of_claim(claim).contains(&&key.name);
+        let volume_uses_it = |volume: &Arc<PersistentVolume>| class_of_volume(volume) == Some(&key.name);
         let in_use = class.metadata.is_terminating()
-            && (self.claims.list().iter().any(of_claim) || self.volumes.list().iter().any(of_volume));
-        protect(class.as_ref(), OF_ATTRIBUTES, in_use)
+            && (self.claims.list().iter().any(claim_uses_it)
+                || self.volumes.list().iter().any(volume_uses_it));
+        protect(class.as_ref(), ATTRIBUTES_FINALIZER, in_use)
     }
 }

@@ -54,15 +54,15 @@ pub fn plan(observed: &Observed) -> Plan {
 fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Action> {
     let volume_name = volume.metadata.name();
     let claim_name = claim.metadata.name();
-    let of_volume = format!(
+    let volume_message = format!(
         "Cannot bind PersistentVolume to requested PersistentVolumeClaim \"{claim_name}\" due to incompatible volumeMode."
     );
-    let of_claim = format!(
+    let claim_message = format!(
         "Cannot bind PersistentVolume \"{volume_name}\" to requested PersistentVolumeClaim due to incompatible volumeMode."
     );
     vec![
-        Action::record(volume, true, "VolumeMismatch", of_volume),
-        Action::record(claim, true, "VolumeMismatch", of_claim),
+        Action::record(volume, true, "VolumeMismatch", volume_message),
+        Action::record(claim, true, "VolumeMismatch", claim_message),
     ]
 }
 

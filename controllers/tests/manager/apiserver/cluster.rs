@@ -131,7 +131,7 @@ fn issue(ca: &CertificateAuthority, env: &Env, name: &str, group: &str, usage: U
         organizations: vec![group.to_owned()],
         subject_alt_names: vec!["localhost".to_owned(), "127.0.0.1".to_owned()],
         usage,
-        validity: Duration::from_secs(24 * 3600),
+        validity: Duration::from_hours(24),
     };
     ca.issue(&request, env.clock.now()).unwrap()
 }

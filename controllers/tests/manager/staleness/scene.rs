@@ -93,7 +93,7 @@ pub async fn agents(world: World) {
 fn attend(world: &World, pod: &Value) {
     let namespace = text(&pod["metadata"]["namespace"]);
     let name = text(&pod["metadata"]["name"]);
-    let of_job = pod["metadata"]["ownerReferences"][0]["kind"] == "Job";
+    let belongs_to_job = pod["metadata"]["ownerReferences"][0]["kind"] == "Job";
     if !pod["metadata"]["deletionTimestamp"].is_null() {
         if pod["metadata"]["deletionGracePeriodSeconds"] != 0 {
             world.api.confirm(namespace, name);
@@ -103,7 +103,7 @@ fn attend(world: &World, pod: &Value) {
         let mut running = running(world);
         running["spec"]["nodeName"] = json!(node);
         world.api.change("pods", namespace, name, running);
-    } else if of_job && pod["status"]["phase"] == "Running" {
+    } else if belongs_to_job && pod["status"]["phase"] == "Running" {
         world
             .api
             .change("pods", namespace, name, json!({"status": {"phase": "Succeeded"}}));

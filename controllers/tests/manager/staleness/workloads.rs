@@ -25,8 +25,8 @@ fn job(seed: u64, bug: Option<&'static str>) -> String {
                 return Ok(());
             };
             if write.key.plural == "pods" && new["status"]["phase"] == "Succeeded" {
-                let of_job = succeeded.entry(text(&new["metadata"]["labels"]["app"]).to_owned());
-                of_job
+                let job_entry = succeeded.entry(text(&new["metadata"]["labels"]["app"]).to_owned());
+                job_entry
                     .or_default()
                     .insert(text(&new["metadata"]["uid"]).to_owned());
             }

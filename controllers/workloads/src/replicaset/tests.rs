@@ -340,8 +340,9 @@ fn the_pod_whose_worst_container_restarts_most_goes_first_and_then_sidecars_coun
     ];
     let plan = plan(&observed(set(1, settled(3)), pods));
     assert_eq!(story(&plan), ["delete Pod default/c; delete Pod default/b"]);
-    assert!(
-        matches!(plan.actions[0], Action::Sweep(_)),
+    std::assert_matches!(
+        plan.actions[0],
+        Action::Sweep(_),
         "a rejection must not stop the others"
     );
 }

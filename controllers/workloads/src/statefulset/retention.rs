@@ -36,29 +36,29 @@ pub fn own(
     pod: &Pod,
     stays: bool,
 ) -> Vec<Action> {
-    let of_set = controller_reference::<StatefulSet>(&set.metadata);
-    let of_pod = controller_reference::<Pod>(&pod.metadata);
+    let set_reference = controller_reference::<StatefulSet>(&set.metadata);
+    let pod_reference = controller_reference::<Pod>(&pod.metadata);
     let owners = claim.metadata.owners();
     let outlived = |ours: &OwnerReference| {
         owners
             .iter()
             .any(|owner| names_same(owner, ours) && owner.uid != ours.uid)
     };
-    if outlived(&of_set) || outlived(&of_pod) {
+    if outlived(&set_reference) || outlived(&pod_reference) {
         // The PVC is owned by an earlier set or pod with this name, so leave it to the garbage collector.
         return Vec::new();
     }
     let (ours, others): (Vec<&OwnerReference>, Vec<&OwnerReference>) = owners
         .iter()
-        .partition(|owner| owner.uid == of_set.uid || owner.uid == of_pod.uid);
+        .partition(|owner| owner.uid == set_reference.uid || owner.uid == pod_reference.uid);
     let foreign = (retention.with_set || retention.with_pod)
         && others.iter().any(|owner| owner.controller == Some(true));
     let wanted = if foreign {
         None
     } else if retention.with_pod && !stays {
-        Some(&of_pod)
+        Some(&pod_reference)
     } else if retention.with_set {
-        Some(&of_set)
+        Some(&set_reference)
     } else {
         None
     };
@@ -133,8 +133,8 @@ mod tests {
     #[test]
     fn claims_follow_the_policy_of_now_whatever_it_was() {
         let set = owned_by("apps/v1", "StatefulSet", "db");
-        let of_pod = owned_by("v1", "Pod", "db-0");
-        let states = [vec![], vec![set], vec![of_pod]];
+        let pod_reference = owned_by("v1", "Pod", "db-0");
+        let states = [vec![], vec![set], vec![pod_reference]];
         for (with_set, with_pod, stays, expected) in [
             (false, false, true, None),
             (true, false, true, Some("StatefulSet")),

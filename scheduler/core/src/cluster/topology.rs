@@ -10,13 +10,13 @@ pub const NO_VALUE: u32 = u32::MAX;
 #[derive(Debug, Default)]
 pub struct Topology {
     ids: BTreeMap<String, u32>,
-    of_node: Vec<u32>,
+    by_node: Vec<u32>,
 }
 
 impl Topology {
     /// The id of the node's label value, or [`NO_VALUE`].
     pub fn domain(&self, node: NodeSlot) -> u32 {
-        self.of_node.get(node).copied().unwrap_or(NO_VALUE)
+        self.by_node.get(node).copied().unwrap_or(NO_VALUE)
     }
 
     /// The id of a label value that some node has or had.
@@ -31,10 +31,10 @@ impl Topology {
     }
 
     pub(super) fn set(&mut self, node: NodeSlot, value: Option<&str>) {
-        if self.of_node.len() <= node {
-            self.of_node.resize(node + 1, NO_VALUE);
+        if self.by_node.len() <= node {
+            self.by_node.resize(node + 1, NO_VALUE);
         }
-        self.of_node[node] = match value {
+        self.by_node[node] = match value {
             None => NO_VALUE,
             Some(value) => match self.ids.get(value) {
                 Some(&id) => id,

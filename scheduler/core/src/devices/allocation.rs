@@ -73,19 +73,19 @@ fn configurations(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Vec<Devi
             .filter(is_same)
             .map(|alternative| alternative.name.clone());
         let requests: Vec<String> = requests.collect();
-        let of_class = alternative.class.spec.config.iter().flatten();
-        all.extend(of_class.map(|config| DeviceAllocationConfiguration {
+        let class_configs = alternative.class.spec.config.iter().flatten();
+        all.extend(class_configs.map(|config| DeviceAllocationConfiguration {
             source: "FromClass".to_owned(),
             requests: Some(requests.clone()),
             opaque: config.opaque.clone(),
         }));
     }
     let devices = pending.claim.spec.devices.as_ref();
-    let of_claim = devices
+    let claim_configs = devices
         .and_then(|devices| devices.config.as_ref())
         .into_iter()
         .flatten();
-    let of_claim = of_claim.filter(|config| {
+    let claim_configs = claim_configs.filter(|config| {
         let requests = config.requests.as_deref().unwrap_or_default();
         let concerns = |alternative: &&Alternative<'_>| {
             let mut requests = requests.iter();
@@ -93,7 +93,7 @@ fn configurations(pending: &PendingClaim<'_>, chosen: &[Chosen<'_>]) -> Vec<Devi
         };
         requests.is_empty() || alternatives.iter().any(concerns)
     });
-    all.extend(of_claim.map(|config| DeviceAllocationConfiguration {
+    all.extend(claim_configs.map(|config| DeviceAllocationConfiguration {
         source: "FromClaim".to_owned(),
         requests: config.requests.clone(),
         opaque: config.opaque.clone(),

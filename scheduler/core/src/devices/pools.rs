@@ -32,7 +32,7 @@ pub(super) struct Pools {
     pools: BTreeMap<PoolId, BTreeMap<String, Slice>>,
     pool_of: BTreeMap<String, PoolId>,
     /// For each node, how many node-local slices each pool has on it.
-    of_node: BTreeMap<String, BTreeMap<PoolId, usize>>,
+    by_node: BTreeMap<String, BTreeMap<PoolId, usize>>,
     /// For each pool, the number of its slices that aren't local to a single node.
     elsewhere: BTreeMap<PoolId, usize>,
 }
@@ -162,7 +162,7 @@ impl Pools {
 
     fn count(&mut self, id: &PoolId, scope: &NodeScope, more: bool) {
         let (counts, node) = match scope {
-            NodeScope::Node(node) => (self.of_node.entry(node.clone()).or_default(), Some(node)),
+            NodeScope::Node(node) => (self.by_node.entry(node.clone()).or_default(), Some(node)),
             _ => (&mut self.elsewhere, None),
         };
         let count = counts.entry(id.clone()).or_default();
@@ -170,7 +170,7 @@ impl Pools {
         if *count == 0 {
             counts.remove(id);
             if let Some(node) = node.filter(|_| counts.is_empty()) {
-                self.of_node.remove(node);
+                self.by_node.remove(node);
             }
         }
     }
@@ -182,7 +182,7 @@ impl Pools {
 
     /// The pools with devices for a node. Those with binding conditions come last: pods wait for them.
     pub(super) fn for_node(&self, node: &str, labels: &Labels) -> Vec<NodePool<'_>> {
-        let own = self.of_node.get(node).into_iter().flat_map(BTreeMap::keys);
+        let own = self.by_node.get(node).into_iter().flat_map(BTreeMap::keys);
         let ids: BTreeSet<&PoolId> = own.chain(self.elsewhere.keys()).collect();
         let pools = ids.into_iter().filter_map(|id| self.pools.get_key_value(id));
         let mut pools: Vec<_> = pools

@@ -147,12 +147,12 @@ impl<'a> Alternative<'a> {
     /// selector comes with its index and, if it belongs to the class, with that class.
     pub(super) fn selectors(&self) -> impl Iterator<Item = (Option<&'a DeviceClass>, usize, &'a str)> {
         let class = self.class;
-        let of_class = class.spec.selectors.iter().flatten().enumerate();
-        let of_class = of_class.map(move |(index, selector)| (Some(class), index, selector));
+        let class_selectors = class.spec.selectors.iter().flatten().enumerate();
+        let class_selectors = class_selectors.map(move |(index, selector)| (Some(class), index, selector));
         let own = self.selectors.iter().enumerate();
         let own = own.map(|(index, selector)| (None, index, selector));
         // A selector without a CEL expression has a type from a later Kubernetes release. It selects nothing.
-        of_class.chain(own).map(|(class, index, selector)| {
+        class_selectors.chain(own).map(|(class, index, selector)| {
             let expression = selector.cel.as_ref().map(|cel| cel.expression.as_str());
             (class, index, expression.unwrap_or("false"))
         })
@@ -171,10 +171,10 @@ pub(super) fn expressions<'a>(
 ) -> impl Iterator<Item = &'a str> {
     requests(claim).flat_map(options).flat_map(|option| {
         let class = classes.get(option.class);
-        let of_class = class
+        let class_selectors = class
             .into_iter()
             .flat_map(|class| class.spec.selectors.iter().flatten());
-        let all = of_class.chain(option.selectors);
+        let all = class_selectors.chain(option.selectors);
         all.map(|selector| {
             let cel = selector.cel.as_ref();
             cel.map_or("false", |cel| cel.expression.as_str())

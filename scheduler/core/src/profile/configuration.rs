@@ -418,7 +418,7 @@ impl PluginSet {
 
 impl ScoringStrategy {
     fn apply(self, profile: &mut Profile, place: &str) -> Result<(), ConfigurationError> {
-        let of_ratio = || format!("{place}.requestedToCapacityRatio");
+        let ratio_place = || format!("{place}.requestedToCapacityRatio");
         profile.strategy = match (self.r#type, self.requested_to_capacity_ratio) {
             (StrategyType::LeastAllocated, None) => Strategy::LeastAllocated,
             (StrategyType::MostAllocated, None) => Strategy::MostAllocated,
@@ -430,7 +430,7 @@ impl ScoringStrategy {
                         .all(|point| point.utilization <= 100 && point.score <= 10);
                 if !is_valid {
                     return refused(
-                        of_ratio(),
+                        ratio_place(),
                         "the shape needs ascending utilizations up to 100, with scores up to 10",
                     );
                 }
@@ -441,7 +441,7 @@ impl ScoringStrategy {
             }
             _ => {
                 return refused(
-                    of_ratio(),
+                    ratio_place(),
                     "it is required for the type of that name, and only for it",
                 );
             }

@@ -46,16 +46,16 @@ impl Volumes {
     /// Applies a change of the VolumeAttachment `name`.
     pub fn replace_attachment(&mut self, name: &str, old: Option<&Attachment>, new: Option<&Attachment>) {
         if let Some(old) = old
-            && let Some(of_node) = self.attachments.get_mut(&old.node)
+            && let Some(on_node) = self.attachments.get_mut(&old.node)
         {
-            of_node.remove(name);
-            if of_node.is_empty() {
+            on_node.remove(name);
+            if on_node.is_empty() {
                 self.attachments.remove(&old.node);
             }
         }
         if let Some(new) = new {
-            let of_node = self.attachments.entry(new.node.clone()).or_default();
-            of_node.insert(name.to_owned(), new.clone());
+            let on_node = self.attachments.entry(new.node.clone()).or_default();
+            on_node.insert(name.to_owned(), new.clone());
         }
     }
 

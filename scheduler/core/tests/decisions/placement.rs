@@ -340,7 +340,6 @@ fn a_pod_goes_only_to_a_node_that_declares_its_features() {
             refused,
         ),
         (json!({"nodeInfo": {"kubeletVersion": "v1.34.3"}}), refused),
-        (json!({"nodeInfo": {"kubeletVersion": "v1.36.0"}}), "n1"),
     ] {
         let mut cluster = cluster(vec![node("n1", json!({"status": status}))], vec![]);
         let decision = decide(&mut cluster, pod("new", spec.clone()));

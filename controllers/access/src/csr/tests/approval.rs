@@ -38,9 +38,8 @@ fn serving(nodes: &[Value], names: &str, expected: &str) {
     let request = request(KUBELET_SERVING, &format!("/O=system:nodes/CN={user}"), names);
     let request = with(&request, json!({"spec": {"username": user}}));
     let story = story(&plan(&request, &verdict(&request, &cluster(nodes)), None, now()));
-    assert!(
-        matches!(&story[..], [line] if line.contains(expected)),
-        "{names}: {story:?}"
+    std::assert_matches!(&story[..], [line] if line.contains(expected),
+        "{names}"
     );
 }
 

@@ -72,12 +72,16 @@ fn told(observed: &Observed) -> Vec<String> {
 
 #[test]
 fn only_scheduled_and_live_pods_of_the_bound_claim_use_a_volume() {
-    let count = |of_claim: Value, of_pod: Value| {
+    let count = |claim_fields: Value, pod_fields: Value| {
         let claim = json!({"metadata": {"namespace": "default", "name": "p-data", "uid": "c1"},
             "spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}});
-        let claim: Arc<PersistentVolumeClaim> = object(merged(claim, of_claim));
+        let claim: Arc<PersistentVolumeClaim> = object(merged(claim, claim_fields));
         let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "p-data"}}]);
-        let user: Arc<Pod> = pod("p", None, merged(json!({"spec": {"volumes": volumes}}), of_pod));
+        let user: Arc<Pod> = pod(
+            "p",
+            None,
+            merged(json!({"spec": {"volumes": volumes}}), pod_fields),
+        );
         users(&volume(json!({})), &claim, &[user]).len()
     };
     let ephemeral = json!({"spec": {"volumes": [{"name": "data", "ephemeral": {}}]}});

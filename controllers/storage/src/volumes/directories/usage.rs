@@ -30,9 +30,9 @@ pub fn mounted_claims(pod: &Pod) -> Vec<String> {
         .chain(spec.init_containers.iter().flatten());
     let mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
     let volumes = spec.volumes.iter().flatten();
-    let of_claims =
+    let from_claims =
         volumes.filter(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
-    of_claims
+    from_claims
         .zip(claims_of(pod))
         .filter(|(volume, _)| mounts.clone().any(|mount| mount.name == volume.name))
         .map(|(_, (claim, _))| claim)
