@@ -20,6 +20,7 @@ pub mod metrics;
 mod net;
 pub mod panics;
 mod private_directory;
+pub mod process;
 mod random;
 mod shared_call;
 pub mod shortcut;
