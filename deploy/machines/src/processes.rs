@@ -2,14 +2,16 @@
 //! started on this machine.
 //!
 //! In a local cluster, machines are namespaces, so other machines' processes are visible too.
-//! Only processes in our own network and mount namespaces count.
+//! Only processes in our own network and mount namespaces count, and none of another user.
 
 use crate::cli::operations::{Backup, Command as Operation, Kubeadm, Server};
 use crate::cli::{AnyCommand, Cli, Command as Bootstrap};
 use crate::systemd::{self, LAST_LINES};
 use clap::{CommandFactory as _, Parser as _};
+use rustix::fs::Mode;
 use std::ffi::OsString;
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_config::machine::{Part, config};
@@ -94,6 +96,16 @@ impl Running {
         parent.is_some_and(|parent| parent.words == self.words)
     }
 
+    /// Any user can start a process with a server's command line, also with a program that runs as root. `upgrade`
+    /// would then keep that program as the previous binary, and replace it.
+    fn is_trusted(&self) -> bool {
+        let (Ok(process), Ok(program)) = (self.entry("").metadata(), self.image().metadata()) else {
+            return false;
+        };
+        let own = rustix::process::geteuid().as_raw();
+        [0, own].contains(&process.uid()) && !Mode::from_raw_mode(program.mode()).contains(Mode::SUID)
+    }
+
     fn is_here(&self) -> bool {
         ["ns/net", "ns/mnt"].iter().all(|namespace| {
             let own = std::fs::read_link(format!("/proc/self/{namespace}")).ok();
@@ -155,7 +167,9 @@ fn all() -> impl Iterator<Item = Running> {
 /// Returns the wanted processes of this machine.
 fn here(is_wanted: &dyn Fn(&Running) -> bool) -> impl Iterator<Item = Running> {
     // `is_here` comes last, because it also rejects a fork that ended before its parent was read.
-    all().filter(move |process| is_wanted(process) && !process.is_fork() && process.is_here())
+    all().filter(move |process| {
+        is_wanted(process) && process.is_trusted() && !process.is_fork() && process.is_here()
+    })
 }
 
 /// Finds the process that runs `part` with this PKI directory.
@@ -202,6 +216,24 @@ mod tests {
     use super::{Running, all, here};
     use std::io::Read as _;
     use std::process::{Command, Stdio};
+
+    #[test]
+    fn as_root_no_process_of_another_user_is_found() {
+        use std::os::unix::process::CommandExt as _;
+        let script = format!("echo; read line; : other {}", std::process::id());
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).uid(65534).current_dir("/");
+        let mut shell = shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        shell.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let runs_script = |process: &Running| process.words.contains(&script);
+        assert_eq!(all().filter(runs_script).count(), 1);
+        assert_eq!(here(&runs_script).count(), 0);
+        shell.wait().unwrap();
+    }
 
     #[test]
     fn a_forked_child_is_not_taken_for_its_parent() {

@@ -81,8 +81,6 @@ pub struct NodeAgentConfig {
     pub run_dir: PathBuf,
     /// The directory in which CSI drivers register and mount their volumes. They expect the kubelet's path.
     pub kubelet_dir: PathBuf,
-    /// Without this, only CSI volumes are in `kubelet_dir`, and the other files of pods are in `data_dir`.
-    pub owns_kubelet_dir: bool,
     /// The parent of the log directories `pods` and `containers`. Log collectors expect it to be `/var/log`.
     pub logs_dir: PathBuf,
     /// `host:port` of the HTTPS endpoints.
@@ -302,7 +300,6 @@ impl NodeAgentConfig {
             data_dir,
             run_dir,
             kubelet_dir: "/var/lib/kubelet".into(),
-            owns_kubelet_dir: true,
             listen: SocketAddr::new(node_ip, 10250).to_string(),
             listen_on_loopback: None,
             allowed_names: vec!["kube-apiserver-kubelet-client".to_owned()],

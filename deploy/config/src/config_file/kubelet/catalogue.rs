@@ -97,7 +97,7 @@ const FIXED: &[(&str, &str)] = &[
     ("failCgroupV1", "the agent supports cgroup v1"),
     (
         "protectKernelDefaults hairpinMode=hairpin-veth makeIPTablesUtilChains iptablesMasqueradeBit iptablesDropBit",
-        "the agent sets up the bridge, the rules and the sysctls that the pod network needs",
+        "the agent sets up the routes, the rules and the sysctls that the pod network needs",
     ),
     (
         "podCIDR runOnce registerNode=true",

@@ -54,9 +54,7 @@ impl PodDirectory {
     pub async fn find(context: &Context, uid: &str) -> io::Result<Self> {
         let own = context.pod_dir(uid);
         let mut public = kubelet_pods(context).join(uid);
-        if !context.config.owns_kubelet_dir
-            || context.host.status(&public.join(KUBELET_MARK)).await?.is_some()
-        {
+        if context.host.status(&public.join(KUBELET_MARK)).await?.is_some() {
             public.clone_from(&own);
         }
         Ok(Self { own, public })

@@ -166,17 +166,6 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
 }
 
 #[tokio::test]
-async fn a_node_without_its_own_kubelet_directory_keeps_a_pods_files_with_its_data() {
-    let mut world = World::new().await;
-    world.config.owns_kubelet_dir = false;
-    let _agent = world.start();
-    pod(&world, "p", &[json!({"name": "e", "emptyDir": {}})]);
-    for source in runs(&world, "p").await {
-        assert!(source.starts_with(world.config.pods_dir()), "{source:?}");
-    }
-}
-
-#[tokio::test]
 async fn a_pod_waits_rather_than_run_without_its_mount_options_or_its_medium() {
     let mut world = World::new().await;
     let _agent = world.start();
