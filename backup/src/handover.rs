@@ -35,9 +35,10 @@ impl Settings {
         let places = bucket
             .into_iter()
             .chain(folder.map(|folder| folder.display().to_string()));
-        Vec::from_iter(
-            places.map(|place| format!("NOT RESTORED: backups to {place}, which belongs to the original")),
-        )
+        places
+            .map(|place| format!("NOT RESTORED: backups to {place}, which belongs to the original"))
+            .into_iter()
+            .collect()
     }
 
     /// If the bucket refuses the stored credentials, takes those of the command line, or of the schedule's file

@@ -169,7 +169,12 @@ pub fn restorable(backups: &[Backup], segments: &[Segment]) -> Vec<(Timestamp, T
 /// Returns the backups of `cluster` beyond the newest `keep`, each with the revision up to which no kept
 /// backup needs its changes.
 pub fn expired(all: &[Backup], cluster: u64, keep: usize) -> Vec<(Backup, i64)> {
-    let mut own = Vec::from_iter(all.iter().copied().filter(|backup| backup.cluster == cluster));
+    let mut own: Vec<_> = all
+        .iter()
+        .copied()
+        .filter(|backup| backup.cluster == cluster)
+        .into_iter()
+        .collect();
     own.sort();
     let (old, kept) = own.split_at(own.len().saturating_sub(keep));
     let needed = |old: &Backup| {

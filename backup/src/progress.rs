@@ -159,7 +159,7 @@ impl Progress {
 }
 
 fn works(policy: &Policy) -> Vec<Work> {
-    let mut works = Vec::from_iter(policy.uses_folder().then_some(Work::Folder));
+    let mut works: Vec<_> = policy.uses_folder().then_some(Work::Folder).into_iter().collect();
     if policy.bucket().is_some() {
         works.extend([Work::Bucket, Work::Changes]);
     }
@@ -269,7 +269,11 @@ pub fn describe(policy: &Policy) -> String {
     format!(
         "every {} to {}; the last {} are kept",
         interval_text(policy.interval().unwrap_or_default().as_secs()),
-        Vec::from_iter(folder.into_iter().chain(bucket)).join(" and to "),
+        folder
+            .into_iter()
+            .chain(bucket)
+            .collect::<Vec<_>>()
+            .join(" and to "),
         policy.kept()
     )
 }

@@ -73,7 +73,7 @@ impl Addresses {
         codec: &Codec,
     ) -> anyhow::Result<Self> {
         let urls = contents.about.members.iter().flat_map(|member| &member.peer_urls);
-        let mut servers = Vec::from_iter(urls.filter_map(|url| host(url).parse().ok()));
+        let mut servers: Vec<_> = urls.filter_map(|url| host(url).parse().ok()).collect();
         servers.extend(address);
         let mut nodes = Vec::new();
         inspect::scan(snapshot, &mut |key, value| {

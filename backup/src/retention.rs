@@ -42,13 +42,13 @@ mod tests {
         };
         let at = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
         let oldest_kept = |hours: &[i64]| {
-            let backups = Vec::from_iter(hours.iter().map(|hour| (at(*hour), ())));
+            let backups: Vec<_> = hours.iter().map(|hour| (at(*hour), ())).into_iter().collect();
             hours[hours.len() - kept(&policy, &backups)]
         };
         assert_eq!(oldest_kept(&[0, 6, 12, 18]), 6);
         assert_eq!(oldest_kept(&[0, 6, 12, 18, 19, 20, 21]), 6);
         assert_eq!(oldest_kept(&[6, 12, 18, 19, 20, 21, 27]), 12);
-        assert_eq!(oldest_kept(&Vec::from_iter(0..=100)), 81);
+        assert_eq!(oldest_kept(&(0..=100).collect::<Vec<_>>()), 81);
         assert_eq!(kept(&policy, &[0, 1, 2, 3].map(|keys| (at(keys), keys))), 3);
     }
 }

@@ -105,7 +105,7 @@ impl Options {
         let mut kinds = TenantKind::value_variants().to_vec();
         kinds.retain(|kind| *kind != TenantKind::Applications);
         kinds.sort_by_cached_key(|_| random.u64());
-        let mut tenants = BTreeSet::from_iter(kinds.into_iter().take(few(0..4)));
+        let mut tenants: BTreeSet<_> = kinds.into_iter().take(few(0..4)).into_iter().collect();
         // Tenants take the place of other users, so that all worlds cost about the same.
         workload.deployments = workload.deployments.saturating_sub(tenants.len()).max(1);
         if tenants.len() > 1 {
@@ -139,7 +139,12 @@ impl Options {
 
     /// The tenants in the format of `--tenants`.
     pub(crate) fn tenant_names(&self) -> String {
-        Vec::from_iter(self.tenants.iter().map(ToString::to_string)).join(",")
+        self.tenants
+            .iter()
+            .map(ToString::to_string)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// The machines that faults may hit.

@@ -128,7 +128,11 @@ mod tests {
                     )
                     .is_err()
                 });
-                Vec::from_iter(stalled.map(|machine| machine.name)).join(" ")
+                stalled
+                    .map(|machine| machine.name)
+                    .into_iter()
+                    .collect::<Vec<_>>()
+                    .join(" ")
             };
             assert_eq!(stalled(2, 0), expected);
             assert_eq!(stalled(2, 5), "");

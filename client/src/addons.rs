@@ -118,7 +118,7 @@ async fn enable(options: &Enable, cluster: &dyn Cluster) -> anyhow::Result<()> {
     let client = cluster.as_administrator()?;
     let installations = installations(&client, &wanted)?;
     let programs = installations.iter().flat_map(Installation::images);
-    options.images.check(&Vec::from_iter(programs))?;
+    options.images.check(&programs.into_iter().collect::<Vec<_>>())?;
     parts::turn(&client, &wanted.parts, Position::On).await?;
     // All add-ons start at the same time.
     for installation in &installations {
@@ -197,12 +197,16 @@ async fn list(options: &List, cluster: &dyn Cluster) -> anyhow::Result<()> {
             (None, states)
         }
     };
-    let mut rows = Vec::from_iter(BUILT_IN.iter().map(|feature| Row {
-        name: feature.name,
-        state: state_of(feature.switch, disabled),
-        description: feature.description,
-        images: Vec::new(),
-    }));
+    let mut rows: Vec<_> = BUILT_IN
+        .iter()
+        .map(|feature| Row {
+            name: feature.name,
+            state: state_of(feature.switch, disabled),
+            description: feature.description,
+            images: Vec::new(),
+        })
+        .into_iter()
+        .collect();
     for (addon, (state, images)) in ADDONS.iter().zip(states) {
         rows.push(Row {
             name: addon.name,

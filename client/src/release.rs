@@ -123,7 +123,7 @@ async fn shared_volumes(
 ) -> anyhow::Result<BTreeSet<SharedVolume>> {
     let all = ListParams::default();
     let persistent = bounded(Api::<PersistentVolume>::all(client.clone()).list(&all)).await?;
-    let mut shared = BTreeSet::from_iter(persistent.iter().filter_map(claimed));
+    let mut shared: BTreeSet<_> = persistent.iter().filter_map(claimed).collect();
     shared.retain(|volume| namespaces.contains(&volume.namespace));
     for namespace in namespaces {
         let pods = bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&all)).await?;
@@ -177,7 +177,7 @@ fn location(volume: &impl Serialize) -> Option<String> {
     };
     let (kind, source) = fields.iter().find(|(_, value)| value.is_object())?;
     let parts = LOCATION.iter().filter_map(|field| source[field].as_str());
-    let words = Vec::from_iter(std::iter::once(kind.as_str()).chain(parts));
+    let words: Vec<_> = std::iter::once(kind.as_str()).chain(parts).collect();
     (!PRIVATE_KINDS.contains(&kind.as_str())).then(|| words.join(" "))
 }
 

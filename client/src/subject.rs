@@ -103,7 +103,11 @@ impl Subject {
             ("name", &self.name),
         ];
         let given = fields.iter().filter(|(_, value)| !value.is_empty());
-        Vec::from_iter(given.map(|(key, value)| format!("{key}={}", escaped(value)))).join("&")
+        given
+            .map(|(key, value)| format!("{key}={}", escaped(value)))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join("&")
     }
 }
 

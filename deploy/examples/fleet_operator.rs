@@ -120,7 +120,10 @@ async fn main() -> anyhow::Result<()> {
                 fleet.namespace() == map.namespace() && fleet.data["spec"]["course"] == map.name_any()
             };
             let users = fleets.state().into_iter().filter(uses);
-            Vec::from_iter(users.map(|fleet| ObjectRef::from_obj_with(&*fleet, resource("Fleet"))))
+            users
+                .map(|fleet| ObjectRef::from_obj_with(&*fleet, resource("Fleet")))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
     }
     let retry = |fleet: Arc<DynamicObject>, error: &kube::Error, _| {

@@ -34,8 +34,8 @@ fn main() -> ExitCode {
     let program = arguments.next().map(PathBuf::from).unwrap_or_default();
     let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
     let done = match program.file_name().and_then(|name| name.to_str()) {
-        Some(ETCD) => return member::run(ETCD, &Vec::from_iter(arguments)),
-        Some(kube_apiserver::PROGRAM) => daemon::kube_apiserver(&Vec::from_iter(arguments)),
+        Some(ETCD) => return member::run(ETCD, &arguments.into_iter().collect::<Vec<_>>()),
+        Some(kube_apiserver::PROGRAM) => daemon::kube_apiserver(&arguments.into_iter().collect::<Vec<_>>()),
         Some(daemon::DNS_PROGRAM) => return daemon::run_dns_process(),
         _ => foreground::follow_parent()
             .and_then(|()| trireme_host::bundle::add_to_path())

@@ -15,10 +15,11 @@ fn has_test(source: &str, name: &str) -> bool {
 fn every_guard_links_to_a_test_that_exists() {
     let docs = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../docs");
     let page = std::fs::read_to_string(docs.join("advisories.md")).unwrap();
-    let rows = Vec::from_iter(
-        page.lines()
-            .filter(|line| line.starts_with("| CVE-") || line.starts_with("| GHSA-")),
-    );
+    let rows: Vec<_> = page
+        .lines()
+        .filter(|line| line.starts_with("| CVE-") || line.starts_with("| GHSA-"))
+        .into_iter()
+        .collect();
     assert!(!rows.is_empty());
     let mut missing = Vec::new();
     for row in rows {

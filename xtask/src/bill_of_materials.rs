@@ -39,10 +39,13 @@ pub fn libraries(root: &Path, platform: Platform) -> anyhow::Result<Vec<Value>> 
 
 /// Returns the third-party packages that the output of `cargo tree` names.
 fn select(metadata: &Value, tree: &str) -> anyhow::Result<Vec<Value>> {
-    let inside = BTreeSet::from_iter(tree.lines().filter_map(|line| {
-        let (name, rest) = line.split_once(" v")?;
-        Some((name, rest.split(' ').next()?))
-    }));
+    let inside: BTreeSet<_> = tree
+        .lines()
+        .filter_map(|line| {
+            let (name, rest) = line.split_once(" v")?;
+            Some((name, rest.split(' ').next()?))
+        })
+        .collect();
     ensure!(
         inside.iter().any(|(name, _)| *name == PROGRAM),
         "cargo's tree lacks {PROGRAM}"

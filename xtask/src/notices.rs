@@ -149,7 +149,12 @@ impl Notices {
     }
 
     fn render(&self) -> anyhow::Result<String> {
-        let mut sections = Vec::from_iter(self.0.iter().map(|(text, works)| (works, text)));
+        let mut sections: Vec<_> = self
+            .0
+            .iter()
+            .map(|(text, works)| (works, text))
+            .into_iter()
+            .collect();
         sections.sort_unstable();
         let rule = "=".repeat(80);
         let mut page = INTRODUCTION.to_owned();

@@ -138,7 +138,7 @@ mod tests {
     fn uncommitted_files_and_a_tag_on_another_commit_stop_a_release() {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
-        let run = |line: &str| git(root, &Vec::from_iter(line.split(' '))).unwrap();
+        let run = |line: &str| git(root, &line.split(' ').collect::<Vec<_>>()).unwrap();
         let commit = "-c user.name=test -c user.email=test commit --no-gpg-sign --allow-empty -m test";
         let refusal = || clean_commit(root, "1.0.0").unwrap_err().to_string();
         run("init --quiet");

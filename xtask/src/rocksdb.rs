@@ -179,7 +179,7 @@ fn build(sources: &Sources, compiler: &str, directory: &Path) -> anyhow::Result<
     let work = PathBuf::from(work);
     std::fs::create_dir_all(&work).with_context(|| format!("making {}", work.display()))?;
     let list = sources.list()?;
-    let parts = parts::divide(&Vec::from_iter(list.split_whitespace()), parts::LEVELS)?;
+    let parts = parts::divide(&list.split_whitespace().collect::<Vec<_>>(), parts::LEVELS)?;
     println!(
         "building RocksDB {} once, in {} parts",
         sources.version,

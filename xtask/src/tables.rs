@@ -116,7 +116,7 @@ fn value(placeholder: &str, current_row: &str, results: &Results) -> Option<Stri
     let words = placeholder
         .split('/')
         .map(|word| if word == "*" { current_row } else { word });
-    match Vec::from_iter(words)[..] {
+    match words.into_iter().collect::<Vec<_>>()[..] {
         [name] => match name.split_once(':') {
             Some((_, "peer")) => results.sides.get(1).map(ToString::to_string),
             Some((_, parameter)) => results.parameters.get(parameter).map(ToString::to_string),
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn the_pages_show_the_recorded_results() {
         let root = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("..");
-        let stale = Vec::from_iter(stale_pages(&root).unwrap().into_keys());
+        let stale: Vec<_> = stale_pages(&root).unwrap().into_keys().collect();
         assert!(stale.is_empty(), "run `cargo xtask tables` for {stale:?}");
     }
 

@@ -103,7 +103,7 @@ pub fn step(root: &Path, name: &str) -> anyhow::Result<()> {
 
 fn select(only: &[&str]) -> anyhow::Result<Vec<Step>> {
     let names = |(name, groups, _): &Step| [&[*name], *groups].concat();
-    let mut known = Vec::from_iter(STEPS.iter().flat_map(names));
+    let mut known: Vec<_> = STEPS.iter().flat_map(names).collect();
     known.sort_unstable();
     known.dedup();
     if let Some(unknown) = only.iter().find(|name| !known.contains(name)) {

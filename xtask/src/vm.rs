@@ -156,7 +156,10 @@ mod tests {
         let tests = Path::new(&package).join("../chaos-tests/system/tests/machines");
         let files = std::fs::read_dir(tests.join("vm")).expect("a directory");
         let sources = files.map(|file| std::fs::read_to_string(file.expect("a file").path()).expect("text"));
-        assert_eq!(String::from_iter(sources).matches("#[test]").count(), TESTS.len());
+        assert_eq!(
+            sources.into_iter().collect::<String>().matches("#[test]").count(),
+            TESTS.len()
+        );
         for test in TESTS {
             let (module, name) = test.rsplit_once("::").expect("a path");
             let source = std::fs::read_to_string(tests.join(module.replace("::", "/") + ".rs")).expect(test);

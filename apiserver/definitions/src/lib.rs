@@ -48,7 +48,7 @@ mod tests {
     fn a_definition_comes_with_all_that_it_references() {
         let names = ["io.k8s.api.coordination.v1.Lease", "com.example.v1.Toy"];
         let found = with_references(names.map(str::to_owned).into());
-        let kinds = Vec::from_iter(found.keys().filter_map(|name| name.rsplit('.').next()));
+        let kinds: Vec<_> = found.keys().filter_map(|name| name.rsplit('.').next()).collect();
         assert_eq!(
             kinds.join(" "),
             "Lease LeaseSpec FieldsV1 ManagedFieldsEntry MicroTime ObjectMeta OwnerReference Time"

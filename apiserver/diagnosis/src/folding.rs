@@ -54,7 +54,7 @@ impl Findings {
 
     /// Returns all root causes, the worst first.
     pub fn problems(self) -> Vec<Problem> {
-        let mut all = Vec::from_iter(self.kept.into_values());
+        let mut all: Vec<_> = self.kept.into_values().collect();
         merge_outages(&mut all);
         let mut causes = causes(&all);
         let mut affected: BTreeMap<usize, BTreeSet<Reference>> = BTreeMap::new();
@@ -129,7 +129,7 @@ fn causes(all: &[Finding]) -> Vec<usize> {
             }
         }
     }
-    let mut causes = Vec::from_iter(0..all.len());
+    let mut causes: Vec<_> = (0..all.len()).collect();
     for (index, finding) in all.iter().enumerate() {
         let own = finding.problem.about.iter().filter(|_| finding.is_vague);
         for &cause in own
@@ -181,7 +181,7 @@ fn merge_outages(all: &mut [Finding]) {
             "Check the power and the network that these machines share. Their pods are replaced one node \
                         after the other."
                 .to_owned();
-        let first = Vec::from_iter(first.about.clone());
+        let first: Vec<_> = first.about.clone().into_iter().collect();
         for &other in others {
             all[other].suspects.clone_from(&first);
         }

@@ -155,7 +155,8 @@ impl<'a> Needs<'a> {
     fn for_pod(&mut self, namespace: &str, spec: PodSpec<'a>) {
         let map = |name| kind::CONFIG_MAP.named(namespace, name);
         let secret = |name| kind::SECRET.named(namespace, name);
-        let keys = |items: List<'a, KeyToPath<'a>>| Vec::from_iter(items.iter().map(KeyToPath::key));
+        let keys =
+            |items: List<'a, KeyToPath<'a>>| items.iter().map(KeyToPath::key).into_iter().collect::<Vec<_>>();
         self.add(kind::SERVICE_ACCOUNT, namespace, spec.service_account_name());
         // Admission has already copied the priority into a pod.
         if spec.priority().is_none() {

@@ -28,7 +28,7 @@ const OWNED: [Kind<'_>; 8] = [
 pub fn related(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Reference> {
     let own = Reference::to(object);
     let namespace = own.namespace.as_str();
-    let mut related = Vec::from_iter(needs(object).0.into_keys());
+    let mut related: Vec<_> = needs(object).0.into_keys().collect();
     if let Some(selector) = pod_selector(object) {
         related.extend(
             context
@@ -39,12 +39,12 @@ pub fn related(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<R
         );
     }
     let having = |kind: Kind<'_>, test: &dyn Fn(&Value) -> bool| {
-        Vec::from_iter(
-            context
-                .visible(kind, namespace)
-                .filter(test)
-                .map(|found| Reference::to(&found)),
-        )
+        context
+            .visible(kind, namespace)
+            .filter(test)
+            .map(|found| Reference::to(&found))
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     let is_child = |child: &Value| {
         controller_of(child).is_some_and(|owner| owner.kind == own.kind && owner.name == own.name)

@@ -104,7 +104,10 @@ const MAX_DEPENDENCIES: usize = 20;
 pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Finding> {
     let own = Reference::to(object);
     let mut found = match is_deleted(object) {
-        true => Vec::from_iter(pod::stranded(context, object).or_else(|| general::deletion(context, object))),
+        true => pod::stranded(context, object)
+            .or_else(|| general::deletion(context, object))
+            .into_iter()
+            .collect::<Vec<_>>(),
         false => for_existing(context, object, is_subject),
     };
     if found.is_empty() {
@@ -150,7 +153,9 @@ pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<F
             .iter()
             .chain(needed.keys())
             .filter(|other| **other != about && other.kind() != kind::POD);
-        problem.depends_on = BTreeSet::from_iter(others)
+        problem.depends_on = others
+            .into_iter()
+            .collect::<BTreeSet<_>>()
             .into_iter()
             .take(MAX_DEPENDENCIES)
             .cloned()
@@ -195,7 +200,7 @@ fn is_revision(replica_set: &Value) -> bool {
 }
 
 fn for_existing(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Finding> {
-    let one = Vec::from_iter;
+    let one = |finding: Option<Finding>| finding.into_iter().collect::<Vec<_>>();
     let mut found = match Kind::from_object(object) {
         kind::POD => [
             pod::examine(context, object, is_subject),

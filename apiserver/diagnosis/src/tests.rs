@@ -117,7 +117,13 @@ impl<'a> Cluster<'a> {
                 one.read_log(&pod, self.case["log"].as_str().unwrap_or(""));
             }
             let about = one.about.unwrap_or_default();
-            let affects = Vec::from_iter(one.affects.iter().map(|other| other.kind.as_str())).join("+");
+            let affects = one
+                .affects
+                .iter()
+                .map(|other| other.kind.as_str())
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join("+");
             let see = one.see.map(|other| other.name);
             let log = one.log.map(|log| log.previous);
             format!(
@@ -195,7 +201,7 @@ fn check(cases: &str) {
     let mut wrong = Vec::new();
     for (name, case) in parse(cases).as_object().unwrap() {
         let found = Cluster::new(&healthy, case).problems();
-        let expected = Vec::from_iter(items(&case["problems"]).filter_map(Value::as_str));
+        let expected: Vec<_> = items(&case["problems"]).filter_map(Value::as_str).collect();
         let agrees = |(line, parts): (&String, &&str)| parts.split(" | ").all(|part| line.contains(part));
         if found.len() != expected.len() || !found.iter().zip(&expected).all(agrees) {
             wrong.push(format!("{name}: {found:#?}"));
@@ -323,7 +329,7 @@ fn the_store_is_judged_by_what_was_tried() {
         let store = plane::Store {
             commits,
             voters: 3,
-            errors: Vec::from_iter(error.map(str::to_owned)),
+            errors: error.map(str::to_owned).into_iter().collect(),
             ..plane::Store::default()
         };
         let found = plane::store(&store).map(|finding| finding.problem);
@@ -344,7 +350,7 @@ fn a_full_member_is_named_whether_or_not_it_keeps_up() {
         let store = plane::Store {
             commits: Some(true),
             voters: 3,
-            errors: Vec::from_iter(error.map(str::to_owned)),
+            errors: error.map(str::to_owned).into_iter().collect(),
             full: vec!["b".to_owned()],
             ..plane::Store::default()
         };

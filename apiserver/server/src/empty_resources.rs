@@ -44,7 +44,10 @@ pub(crate) async fn respond(state: &State, user: &UserInfo, query: &str) -> Resu
         .collect();
     // The versions of a resource share their prefix.
     let prefixes: BTreeSet<&str> = resources.iter().map(|(_, prefix)| prefix.as_str()).collect();
-    let empty = state.store.empty_prefixes(&Vec::from_iter(prefixes)).await?;
+    let empty = state
+        .store
+        .empty_prefixes(&prefixes.into_iter().collect::<Vec<_>>())
+        .await?;
     let mut by_version: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (resource, prefix) in &resources {
         if empty.contains(prefix.as_str()) {

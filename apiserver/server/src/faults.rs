@@ -261,7 +261,13 @@ fn refuse(refusal: Refusal, is_watch: bool, peer: &Peer) -> Result<Response, Api
 /// Rewrites the query of a list that accepts any revision. Like such a list, the new one has no limit.
 fn list_at(call: &mut Call, revision: u64) -> Result<(), ApiError> {
     let is_kept = |pair: &&str| !pair.starts_with("resourceVersion") && !pair.starts_with("limit=");
-    let kept = Vec::from_iter(call.query().split('&').filter(is_kept)).join("&");
+    let kept = call
+        .query()
+        .split('&')
+        .filter(is_kept)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join("&");
     let path = call.parts.uri.path();
     let uri = format!("{path}?resourceVersion={revision}&resourceVersionMatch=Exact&{kept}");
     call.parts.uri = uri.parse().map_err(ApiError::internal)?;

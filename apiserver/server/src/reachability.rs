@@ -40,7 +40,7 @@ pub(crate) async fn probe_nodes(state: Arc<State>) {
             .get(NODES_PER_ROUND)
             .map(|node| node.key.clone())
             .unwrap_or_default();
-        let mut names = BTreeSet::from_iter(state.reachability.failing());
+        let mut names: BTreeSet<_> = state.reachability.failing().into_iter().collect();
         names.extend(page.iter().take(NODES_PER_ROUND).map(|node| node.name.clone()));
         join_all(names.iter().map(|name| probe(&state, name, nodes.get(name)))).await;
     }

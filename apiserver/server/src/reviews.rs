@@ -135,7 +135,10 @@ async fn review_access(
     if !reason.is_empty() {
         edit.reason().set(reason);
     }
-    let mut errors = Vec::from_iter(Some(error).filter(|error| !error.is_empty()));
+    let mut errors: Vec<_> = Some(error)
+        .filter(|error| !error.is_empty())
+        .into_iter()
+        .collect();
     errors.extend(validation::ignored_selectors(spec.resource_attributes()));
     if !errors.is_empty() {
         edit.evaluation_error().set(errors.join("; "));

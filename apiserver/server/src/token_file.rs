@@ -66,7 +66,7 @@ mod tests {
     fn groups_are_one_quoted_column_and_an_empty_token_is_nobody() {
         let text = "a,old,0\n\na,ann,1,\"dev,ops\",more\r\n,nobody,2\nb,\"b\"\"ob\",\n";
         let tokens = static_tokens(text).expect("valid");
-        assert_eq!(Vec::from_iter(tokens.keys()), ["a", "b"]);
+        assert_eq!(tokens.keys().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!((&*tokens["a"].name, &*tokens["a"].uid), ("ann", "1"));
         assert_eq!(tokens["a"].groups, ["dev", "ops"]);
         assert_eq!(tokens["b"].name, "b\"ob");

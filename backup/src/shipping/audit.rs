@@ -58,7 +58,7 @@ impl Audit {
         let objects = bucket
             .list(&backup.changes(), &layout::after(backup.revision))
             .await?;
-        let segments = Vec::from_iter(objects.keys().filter_map(|name| Segment::parse(name)));
+        let segments: Vec<_> = objects.keys().filter_map(|name| Segment::parse(name)).collect();
         let chain = layout::chain(backup.revision, &segments);
         let end = chain.last().map_or(backup.revision, |segment| segment.to);
         if end < shipped {

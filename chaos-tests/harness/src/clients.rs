@@ -51,11 +51,12 @@ impl History {
             "{count} requests succeeded, and these failed: {:?}",
             self.failed
         );
-        let mut times = Vec::from_iter(
-            self.acknowledged
-                .iter()
-                .map(|request| request.ended - request.began),
-        );
+        let mut times: Vec<_> = self
+            .acknowledged
+            .iter()
+            .map(|request| request.ended - request.began)
+            .into_iter()
+            .collect();
         times.sort();
         println!(
             "{count} requests: median {:.1?}, slowest {:.1?}",
@@ -194,7 +195,12 @@ mod tests {
         let history = clients.stop();
         assert_eq!(history.failed, ["refused"]);
         assert!(catch_unwind(|| history.assert_none_failed()).is_err());
-        let mut stored = BTreeSet::from_iter(history.acknowledged.iter().map(|write| write.name.clone()));
+        let mut stored: BTreeSet<_> = history
+            .acknowledged
+            .iter()
+            .map(|write| write.name.clone())
+            .into_iter()
+            .collect();
         history.assert_none_lost(&stored);
         stored.pop_first();
         assert!(catch_unwind(|| history.assert_none_lost(&stored)).is_err());

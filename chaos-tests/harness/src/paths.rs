@@ -49,7 +49,7 @@ fn find(name: &str) -> Result<PathBuf, String> {
 
 /// Cargo puts programs into the profile's directory, and tests into `build/PACKAGE/HASH/out` below it.
 fn profile_directory(program: &Path) -> &Path {
-    match Vec::from_iter(program.ancestors())[..] {
+    match program.ancestors().into_iter().collect::<Vec<_>>()[..] {
         [_, out, _, _, build, profile, ..] if out.ends_with("out") && build.ends_with("build") => profile,
         _ => program.parent().unwrap_or(program),
     }

@@ -24,7 +24,10 @@ impl StoreMember {
             format!("--advertise-client-urls={scheme}://{}", self.address),
             format!("--listen-peer-urls={}", peer(self)),
             format!("--initial-advertise-peer-urls={}", peer(self)),
-            format!("--initial-cluster={}", Vec::from_iter(cluster).join(",")),
+            format!(
+                "--initial-cluster={}",
+                cluster.into_iter().collect::<Vec<_>>().join(",")
+            ),
         ]
     }
 }

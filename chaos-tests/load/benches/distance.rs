@@ -138,7 +138,7 @@ async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Vec<Figur
     let writes = latencies
         .iter()
         .map(|time| single("write_ms", time.as_micros() as f64 / 1e3));
-    let mut rounds = Vec::from_iter(writes);
+    let mut rounds: Vec<_> = writes.into_iter().collect();
     rounds.extend(
         failovers
             .iter()

@@ -53,7 +53,7 @@ fn check_writers(changes: &[Change]) -> Result<(), Violation> {
         let running =
             running.map(|(key, pod)| (text(pod, "/spec/nodeName"), key[super::PODS.len()..].to_owned()));
         writers
-            .check(&Vec::from_iter(running), change.at)
+            .check(&running.into_iter().collect::<Vec<_>>(), change.at)
             .map_err(violation)?;
     }
     Ok(())

@@ -43,11 +43,11 @@ async fn until_available(tenant: &Tenant) -> Vec<Value> {
 /// Drains the node with the most pods.
 async fn drain(tenant: &Tenant, pods: &[Value]) {
     let on = |node: &&str| {
-        Vec::from_iter(
-            pods.iter()
-                .filter(|pod| text(pod, "/spec/nodeName") == *node)
-                .map(uid),
-        )
+        pods.iter()
+            .filter(|pod| text(pod, "/spec/nodeName") == *node)
+            .map(uid)
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     let Some(node) = tenant.nodes.iter().max_by_key(|node| on(node).len()) else {
         return;

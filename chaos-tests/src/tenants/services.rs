@@ -62,9 +62,13 @@ fn compare(pods: &[Value], replicas: usize, slices: &Informer<EndpointSlice>) ->
         pods.len()
     );
     ensure!(pods.iter().all(is_available), "a pod is unavailable");
-    let wanted = BTreeSet::from_iter(pods.iter().map(|pod| (text(pod, "/status/podIP"), true)));
+    let wanted: BTreeSet<_> = pods
+        .iter()
+        .map(|pod| (text(pod, "/status/podIP"), true))
+        .into_iter()
+        .collect();
     let slices = slices.store().list_namespace("services");
-    let slices = Vec::from_iter(slices.iter().map(|slice| json!(**slice)));
+    let slices: Vec<_> = slices.iter().map(|slice| json!(**slice)).into_iter().collect();
     let endpoints = slices.iter().flat_map(|slice| items(slice, "/endpoints"));
     let found = endpoints.map(|endpoint| {
         (
@@ -72,7 +76,7 @@ fn compare(pods: &[Value], replicas: usize, slices: &Informer<EndpointSlice>) ->
             endpoint["conditions"]["ready"] == true,
         )
     });
-    let found = BTreeSet::from_iter(found);
+    let found: BTreeSet<_> = found.into_iter().collect();
     ensure!(
         found == wanted,
         "the informer has {found:?} instead of {wanted:?}"

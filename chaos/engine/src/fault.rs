@@ -196,10 +196,13 @@ impl Fault {
             .zip(groups)
             .flat_map(|(side, pods)| pods.iter().map(move |pod| (side, pod.id)));
         let members: Vec<(usize, usize)> = members.collect();
-        let effects = BTreeSet::from_iter(members.iter().flat_map(|(side, pod)| {
-            let others = members.iter().filter(move |(other, _)| other != side);
-            others.map(|(_, peer)| Effect::Pod(*pod, PodEffect::Apart(*peer)))
-        }));
+        let effects: BTreeSet<_> = members
+            .iter()
+            .flat_map(|(side, pod)| {
+                let others = members.iter().filter(move |(other, _)| other != side);
+                others.map(|(_, peer)| Effect::Pod(*pod, PodEffect::Apart(*peer)))
+            })
+            .collect();
         Some(effects)
             .filter(|effects| !effects.is_empty())
             .ok_or(EffectError::NoOtherPod)

@@ -251,7 +251,7 @@ impl Step {
                 machine,
                 ..Pod::default()
             });
-            (wanted.clone(), Vec::from_iter(pod))
+            (wanted.clone(), pod.into_iter().collect::<Vec<_>>())
         });
         self.resolve(layout, &leaders, &matches.collect()).map(drop)
     }

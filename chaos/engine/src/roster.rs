@@ -72,8 +72,10 @@ impl Roster {
     /// Returns the pods that ran at this time and weren't being deleted, sorted by name.
     pub(crate) fn running(&self, at: Duration) -> Vec<(&PodIdentity, &PodState)> {
         let states = self.lives().filter_map(|life| Some((&life.pod, life.state(at)?)));
-        let mut running =
-            Vec::from_iter(states.filter(|(_, state)| matches!(state.phase, Phase::Ready | Phase::NotReady)));
+        let mut running: Vec<_> = states
+            .filter(|(_, state)| matches!(state.phase, Phase::Ready | Phase::NotReady))
+            .into_iter()
+            .collect();
         running.sort_by_key(|(pod, _)| (&pod.namespace, &pod.name));
         running
     }
@@ -81,11 +83,12 @@ impl Roster {
     /// Returns at most `count` pods of the application. Those that have changed are preferred.
     pub fn notable(&self, count: usize) -> Vec<&Life> {
         let has_lived = |life: &&Life| life.states.iter().any(|(_, state)| state.phase != Phase::Gone);
-        let mut lives = Vec::from_iter(
-            self.lives()
-                .filter(|life| !life.pod.is_of_system())
-                .filter(has_lived),
-        );
+        let mut lives: Vec<_> = self
+            .lives()
+            .filter(|life| !life.pod.is_of_system())
+            .filter(has_lived)
+            .into_iter()
+            .collect();
         lives.sort_by_key(|life| life.states.len() == 1);
         lives.truncate(count);
         lives.sort_by_key(|life| {

@@ -15,7 +15,7 @@ pub async fn shrink<E>(
     guesses: Vec<Vec<usize>>,
     mut fails: impl AsyncFnMut(&[usize]) -> Result<bool, E>,
 ) -> Result<Vec<usize>, E> {
-    let mut kept = Vec::from_iter(0..count);
+    let mut kept: Vec<_> = (0..count).collect();
     let mut tried = BTreeSet::from([Vec::new(), kept.clone()]);
     for guess in guesses {
         if tried.insert(guess.clone()) && fails(&guess).await? {

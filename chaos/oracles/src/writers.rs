@@ -29,7 +29,10 @@ impl Writers {
             }
         } else if let Some(pod) = key.strip_prefix(PODS) {
             let namespace = pod.split('/').next().unwrap_or_default();
-            let claims = Vec::from_iter(written_claims(object).map(|claim| format!("{namespace}/{claim}")));
+            let claims: Vec<_> = written_claims(object)
+                .map(|claim| format!("{namespace}/{claim}"))
+                .into_iter()
+                .collect();
             if claims.is_empty() {
                 self.written.remove(pod);
             } else {

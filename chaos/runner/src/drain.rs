@@ -99,7 +99,7 @@ impl Drains {
     }
 
     pub async fn end_all(&self) {
-        let nodes = Vec::from_iter(self.active.borrow().keys().cloned());
+        let nodes: Vec<_> = self.active.borrow().keys().cloned().into_iter().collect();
         for node in nodes {
             self.end(&node).await;
         }

@@ -61,7 +61,12 @@ pub async fn test(
         Some(file) => format!("scenario {}", file.display()),
         None => format!(
             "--seed {seed} --faults {}",
-            Vec::from_iter(kinds.iter().map(ToString::to_string)).join(",")
+            kinds
+                .iter()
+                .map(ToString::to_string)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(",")
         ),
     };
     let (session, notices) = Session::open(&context, &accounts).await?;
@@ -230,7 +235,13 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
     }
     let watched = match trace.watched.is_empty() {
         true => "nothing".to_owned(),
-        false => Vec::from_iter(trace.watched.iter().map(String::as_str)).join(", "),
+        false => trace
+            .watched
+            .iter()
+            .map(String::as_str)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", "),
     };
     say(&format!(
         "{}  without faults, the operator watches: {watched}; its writes: {writes}",
@@ -298,10 +309,15 @@ impl Search<'_> {
 
     /// Repeats the trial with fewer faults. The report gets the last failure, which has the fewest.
     async fn reduce(&self, failure: &Failure, report: &mut OperatorReport) -> anyhow::Result<()> {
-        let chosen = |kept: &[usize]| Vec::from_iter(kept.iter().map(|index| failure.faults[*index].clone()));
+        let chosen = |kept: &[usize]| {
+            kept.iter()
+                .map(|index| failure.faults[*index].clone())
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         // A trial that passes is quick, and one that fails waits for `--max-recovery`.
         // So each fault is tried alone first.
-        let mut singles = Vec::from_iter(0..failure.faults.len());
+        let mut singles: Vec<_> = (0..failure.faults.len()).collect();
         singles.sort_by_key(|index| std::cmp::Reverse(failure.faults[*index].step));
         let singles = singles.into_iter().map(|index| vec![index]).collect();
         let mut fails = async |kept: &[usize]| {
@@ -332,7 +348,7 @@ impl Search<'_> {
             Some(resource) => format!("{} of {resource}", fault.kind),
             None => fault.kind.to_string(),
         };
-        let mut kinds = Vec::from_iter(faults.iter().map(describe));
+        let mut kinds: Vec<_> = faults.iter().map(describe).into_iter().collect();
         kinds.sort();
         kinds.dedup();
         let what = match faults {

@@ -232,12 +232,21 @@ async fn count_pods(
                 Err(error) => census.lock().gap = Some(explain(&error)),
             }
         }
-        let processes = Sandbox::processes_of(&Vec::from_iter(pods.iter().map(|(_, sandbox)| sandbox)));
+        let processes = Sandbox::processes_of(
+            &pods
+                .iter()
+                .map(|(_, sandbox)| sandbox)
+                .into_iter()
+                .collect::<Vec<_>>(),
+        );
         let running = pods
             .iter()
             .zip(processes)
             .filter(|(_, processes)| !processes.is_empty());
-        let running = Vec::from_iter(running.map(|((node, sandbox), _)| (*node, sandbox.name.clone())));
+        let running: Vec<_> = running
+            .map(|((node, sandbox), _)| (*node, sandbox.name.clone()))
+            .into_iter()
+            .collect();
         let number = running.len();
         let written = writers.lock().check(&running, journal.now());
         running::check(running, journal.now())

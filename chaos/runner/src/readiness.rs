@@ -73,7 +73,12 @@ impl Readiness {
                             let names = lacks.iter().map(|lack| Backends::Workload(lack.workload.clone()));
                             journal.set_backends(series, names);
                         }
-                        let named = Vec::from_iter(lacks.iter().take(MAX_NAMED).map(|lack| &*lack.message));
+                        let named: Vec<_> = lacks
+                            .iter()
+                            .take(MAX_NAMED)
+                            .map(|lack| &*lack.message)
+                            .into_iter()
+                            .collect();
                         journal.note(series, from, (!named.is_empty()).then(|| named.join("; ")));
                     }
                     Err(error) => journal.note_inconclusive(series, from, explain(&error)),

@@ -250,7 +250,7 @@ fn setting(cluster: &dyn Cluster, test: &Test<'_>, plan: String) -> Setting {
 
 /// Refuses a plan with a target that matches no pod, which is most likely a mistake.
 async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration) -> anyhow::Result<()> {
-    for wanted in BTreeSet::from_iter(plan.steps.iter().flat_map(Step::pods)) {
+    for wanted in plan.steps.iter().flat_map(Step::pods).collect::<BTreeSet<_>>() {
         let found = requests::wait_for(time_limit, || async {
             let pods = machines.pods(wanted).await?.unwrap_or_default();
             Ok(pods
@@ -266,7 +266,7 @@ async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration)
 /// Looks the plan's pods up again and again, so that a fault can hit them while another one keeps
 /// the API away.
 async fn keep_pods_known(plan: &Plan, machines: &Machines<'_>) {
-    let targets = BTreeSet::from_iter(plan.steps.iter().flat_map(Step::pods));
+    let targets: BTreeSet<_> = plan.steps.iter().flat_map(Step::pods).collect();
     loop {
         sleep(Duration::from_secs(2)).await;
         for wanted in &targets {

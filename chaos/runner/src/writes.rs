@@ -49,7 +49,7 @@ impl Writes {
         namespaces::delete_all(&access.client, LABEL).await?;
         let namespace = namespaces::create(&access.client, LABEL).await?;
         let hosts = &cluster.inventory().hosts;
-        let servers = Vec::from_iter(hosts.iter().filter_map(|host| host.api.clone()));
+        let servers: Vec<_> = hosts.iter().filter_map(|host| host.api.clone()).collect();
         let servers = servers.iter().filter(|_| servers.len() > 1).cloned();
         Ok(Self {
             namespace,

@@ -118,7 +118,7 @@ impl Manifest {
                 "apiVersion": "v1",
                 "kind": "ConfigMap",
                 "metadata": {"name": format!("trireme-{}", addon.name)},
-                "data": BTreeMap::from_iter(addon.files.iter().copied()),
+                "data": addon.files.iter().copied().into_iter().collect::<BTreeMap<_, _>>(),
             });
             objects.push(Object::new(addon, serde_json::from_value(files)?)?);
         }
@@ -211,7 +211,9 @@ fn complete(template: &mut PodTemplateSpec, addon: &Addon) {
 pub fn images_of<'a>(templates: impl Iterator<Item = &'a PodTemplateSpec>) -> Vec<String> {
     let pods = templates.filter_map(|template| template.spec.as_ref());
     let containers = pods.flat_map(|pod| &pod.containers);
-    let mut images = Vec::from_iter(containers.filter_map(|container| container.image.clone()));
+    let mut images: Vec<_> = containers
+        .filter_map(|container| container.image.clone())
+        .collect();
     images.sort();
     images.dedup();
     images

@@ -40,7 +40,7 @@ fn every_object_has_the_label_of_its_addon() {
 
 #[test]
 fn pods_are_unprivileged_and_stay_off_simulated_nodes() {
-    let templates = Vec::from_iter(ADDONS.iter().flat_map(templates));
+    let templates: Vec<_> = ADDONS.iter().flat_map(templates).collect();
     assert_eq!(templates.len(), 7);
     for template in templates {
         let pod = &template["spec"];

@@ -18,7 +18,7 @@ pub fn uid(client: SocketAddr, server: SocketAddr) -> Option<u32> {
 
 fn find(table: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
     table.lines().find_map(|line| {
-        let columns = Vec::from_iter(line.split_whitespace());
+        let columns: Vec<_> = line.split_whitespace().collect();
         let [_, local, remote, ESTABLISHED, _, _, _, user, _, inode, ..] = columns[..] else {
             return None;
         };

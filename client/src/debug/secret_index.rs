@@ -89,7 +89,7 @@ impl SecretIndex {
             let line = head_if_packed(line.trim());
             let parts = self.parts.iter().flat_map(|pattern| pattern.captures_iter(line));
             let parts = parts.filter_map(|found| Some(found.iter().flatten().nth(1)?.as_str()));
-            for text in Vec::from_iter(parts.chain([line])) {
+            for text in parts.chain([line]).collect::<Vec<_>>() {
                 self.insert(text)?;
                 if text.contains(['"', '\\', '\t']) {
                     let escaped = serde_json::Value::from(text).to_string();
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_helm_release_takes_only_a_few_pieces() {
-        let release = STANDARD.encode(Vec::from_iter((0..40_000u32).flat_map(u32::to_le_bytes)));
+        let release = STANDARD.encode((0..40_000u32).flat_map(u32::to_le_bytes).collect::<Vec<_>>());
         let secret = Secret {
             data: Some([("release".to_owned(), ByteString(release.clone().into()))].into()),
             ..Secret::default()

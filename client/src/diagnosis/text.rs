@@ -31,7 +31,12 @@ pub fn details(problem: &Problem, log: &[String]) -> Vec<String> {
     affects.extend((further > 0).then(|| format!("{further} more")));
     affects.extend((problem.pods > 1).then(|| format!("{} pods", problem.pods)));
     let see = problem.see.as_ref().map(ToString::to_string);
-    let commands = Vec::from_iter(problem.commands.iter().map(|line| advice::command(line)));
+    let commands: Vec<_> = problem
+        .commands
+        .iter()
+        .map(|line| advice::command(line))
+        .into_iter()
+        .collect();
     let sections = [
         ("evidence:", &problem.evidence[..]),
         ("log:", log),

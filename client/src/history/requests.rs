@@ -44,7 +44,10 @@ impl Query {
             ("user", &self.user),
         ];
         let given = fields.iter().filter(|(_, value)| !value.is_empty());
-        let given = Vec::from_iter(given.map(|(key, value)| format!("&{key}={}", escaped(value))));
+        let given: Vec<_> = given
+            .map(|(key, value)| format!("&{key}={}", escaped(value)))
+            .into_iter()
+            .collect();
         format!("{PATH}?limit={limit}&derived={}{}", self.derived, given.concat())
     }
 }

@@ -39,7 +39,14 @@ pub fn author(change: &Change) -> String {
         ("", user) => user.to_owned(),
         (impersonator, user) => format!("{impersonator} as {user}"),
     };
-    match Vec::from_iter(change.managers.iter().cloned()).join(", ") {
+    match change
+        .managers
+        .iter()
+        .cloned()
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(", ")
+    {
         managers if managers.is_empty() => user,
         managers => format!("{user} ({managers})"),
     }

@@ -66,17 +66,21 @@ pub async fn find(
     revision: i64,
 ) -> anyhow::Result<Cascade> {
     let mut cascade = Cascade::default();
-    let times = Vec::from_iter(
-        roots
-            .iter()
-            .flat_map(|root| root.deletions())
-            .map(|entry| entry.change.at.time),
-    );
+    let times: Vec<_> = roots
+        .iter()
+        .flat_map(|root| root.deletions())
+        .map(|entry| entry.change.at.time)
+        .into_iter()
+        .collect();
     let (Some(first), Some(last)) = (times.iter().min(), times.iter().max()) else {
         return Ok(cascade);
     };
     let kind = roots[0].deleted().map_or("", built_in_kind);
-    let namespaces = BTreeSet::from_iter(roots.iter().map(|root| root.namespace.as_str()));
+    let namespaces: BTreeSet<_> = roots
+        .iter()
+        .map(|root| root.namespace.as_str())
+        .into_iter()
+        .collect();
     // The present comes first, so that an object that goes meanwhile is in one of the two lists.
     let mut candidates = existing(client, catalog, &namespaces).await?;
     let only_namespace = namespaces.first().copied().filter(|_| namespaces.len() == 1);
@@ -177,7 +181,7 @@ fn descendants<'a>(
         }
     }
     let mut found: BTreeMap<Collection, BTreeSet<String>> = BTreeMap::new();
-    let mut open = Vec::from_iter(roots);
+    let mut open: Vec<_> = roots.into_iter().collect();
     while let Some(owner) = open.pop() {
         // Each list is taken once, so a cycle of owners ends.
         for (collection, object) in by_owner.remove(uid(owner)).unwrap_or_default() {

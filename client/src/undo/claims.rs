@@ -78,7 +78,9 @@ pub fn is_unused(volume: &Value) -> bool {
 fn revived(volume: &Value) -> Value {
     let mut manifest = for_creation(volume);
     // The provisioner takes its finalizer off before it deletes the volume.
-    let mut finalizers = Vec::from_iter(items(&volume["metadata"]["finalizers"]).filter_map(Value::as_str));
+    let mut finalizers: Vec<_> = items(&volume["metadata"]["finalizers"])
+        .filter_map(Value::as_str)
+        .collect();
     if node_of(volume).is_some() && !finalizers.contains(&FINALIZER) {
         finalizers.push(FINALIZER);
         manifest["metadata"]["finalizers"] = json!(finalizers);

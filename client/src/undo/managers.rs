@@ -21,7 +21,7 @@ pub fn returned(earlier: &Value, written: &Value) -> Option<Vec<Value>> {
     let (ours, mut entries): (Vec<Value>, Vec<Value>) = items(&written["metadata"]["managedFields"])
         .cloned()
         .partition(is_ours);
-    let taken = Fields::from_iter(ours.iter().flat_map(fields));
+    let taken: Fields = ours.iter().flat_map(fields).collect();
     for former in items(&earlier["metadata"]["managedFields"]).filter(|entry| !is_ours(entry)) {
         let mut owned = &fields(former) & &taken;
         if owned.is_empty() {

@@ -39,11 +39,12 @@ pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
         lines.extend(changed.iter().map(|line| format!("    {line}")));
     }
     if !plan.derived.is_empty() {
-        let counts = Vec::from_iter(
-            plan.derived
-                .iter()
-                .map(|(resource, count)| format!("{resource} ({count})")),
-        );
+        let counts: Vec<_> = plan
+            .derived
+            .iter()
+            .map(|(resource, count)| format!("{resource} ({count})"))
+            .into_iter()
+            .collect();
         lines.push(format!("Left to their controllers: {}", counts.join(", ")));
     }
     for (heading, reasons) in [

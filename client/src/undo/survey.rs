@@ -133,7 +133,7 @@ impl Survey<'_> {
                 && !matches!(case.extent, Extent::Fields(_))
                 && (case.role != Role::InNamespace || case.namespace.is_empty())
         };
-        let roots = Vec::from_iter(self.cases.iter().filter(is_root));
+        let roots: Vec<_> = self.cases.iter().filter(is_root).into_iter().collect();
         let cascade = cascade::find(self.client, self.catalog, &roots, self.revision).await;
         let cascade = cascade.context("failed to find what was deleted with it")?;
         self.lost.extend(cascade.unknown);
@@ -242,7 +242,7 @@ impl Survey<'_> {
         let living = stories
             .iter()
             .filter(|(_, story)| role != Role::Named && exists(story));
-        let releases = BTreeSet::from_iter(living.filter_map(|(name, _)| helm::release_of(name)));
+        let releases: BTreeSet<_> = living.filter_map(|(name, _)| helm::release_of(name)).collect();
         let first_changes = stories.values().filter_map(|story| story.first());
         for Entry { subject, .. } in first_changes.filter(|first| first.change.r#type != ChangeType::Created)
         {

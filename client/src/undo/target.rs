@@ -193,8 +193,15 @@ mod tests {
             });
             serde_json::from_value(entry).unwrap()
         };
-        last_change(&Vec::from_iter(story.chars().enumerate().map(entry)))
-            .map(|entry| entry.change.at.revision)
+        last_change(
+            &story
+                .chars()
+                .enumerate()
+                .map(entry)
+                .into_iter()
+                .collect::<Vec<_>>(),
+        )
+        .map(|entry| entry.change.at.revision)
     }
 
     #[test]

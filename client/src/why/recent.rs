@@ -37,7 +37,7 @@ pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> 
         let query = Query {
             since: Some(Timestamp::now() - LOOKBACK_PERIOD),
             namespace: namespace.to_owned(),
-            name: Vec::from_iter(names).join("/"),
+            name: names.into_iter().collect::<Vec<_>>().join("/"),
             ..Query::default()
         };
         if let Ok(Ok(listing)) = timeout_at(deadline, requests::changes(client, &query, MAX_READ)).await {
@@ -95,7 +95,13 @@ pub fn lines(problem: &Problem, changes: &[Entry], revisions: &[Revision], now: 
         problem.scope == Scope::Cluster && changed.time >= (now - RECENT_PERIOD).as_second()
     };
     let setting_changes = revisions.iter().filter(may_be_cause).map(|changed| {
-        let keys = Vec::from_iter(changed.keys.iter().map(String::as_str)).join(", ");
+        let keys = changed
+            .keys
+            .iter()
+            .map(String::as_str)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         let sentence = format!("revision {} of the settings changed {keys}", changed.revision);
         (changed.time.saturating_mul(1000), sentence)
     });
@@ -139,20 +145,24 @@ mod tests {
             let object = |kind: &str| json!({"kind": kind, "name": "web"});
             let problem =
                 json!({"about": object("Deployment"), "dependsOn": [object("Secret"), object("Node")]});
-            let changes = Vec::from_iter(changes.iter().map(|(kind, what, age)| {
+            let changes: Vec<_> = changes.iter().map(|(kind, what, age)| {
                 let entry = json!({
                     "kind": kind, "name": "web", "namespace": "", "revision": age, "time": -60_000 * age, "type": what,
                     "managers": [], "onlyStatus": false, "fields": [], "omittedFields": 0,
                     "derived": false, "withoutValues": false,
                 });
                 serde_json::from_value(entry).unwrap()
-            }));
+            }).into_iter().collect();
             let related = related(
                 &serde_json::from_value(problem).unwrap(),
                 &changes,
                 Timestamp::UNIX_EPOCH,
             );
-            Vec::from_iter(related.iter().map(|entry| entry.change.at.revision))
+            related
+                .iter()
+                .map(|entry| entry.change.at.revision)
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         assert_eq!(
             shown(&[

@@ -72,7 +72,7 @@ fn moves_no_traffic(change: &Change<Pod>, service: &Service, is_bypassed: impl F
 fn services_of_slice(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
     let states = [&change.old, &change.new].into_iter().flatten();
     let managed = states.filter(|slice| slice.metadata.label(MANAGED_BY) == Some(manager));
-    let mut keys = Vec::from_iter(managed.filter_map(|slice| service_of(slice)));
+    let mut keys: Vec<_> = managed.filter_map(|slice| service_of(slice)).collect();
     keys.dedup();
     keys
 }

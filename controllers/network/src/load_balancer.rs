@@ -59,11 +59,17 @@ impl LoadBalancerController {
         Self {
             virtual_ip,
             balanced: services.index(BALANCED, |service| {
-                Vec::from_iter(is_balanced(service).then(|| BALANCED.to_owned()))
+                is_balanced(service)
+                    .then(|| BALANCED.to_owned())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             services_by_port: services.index("port-on-nodes", |service| values(claimed_ports(service))),
             slices_by_service: slices.index("service-key", |slice| {
-                Vec::from_iter(service_of(slice).map(|key| key.to_string()))
+                service_of(slice)
+                    .map(|key| key.to_string())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             pods_by_port: pods.index("host-port", |pod| values(host_ports(pod))),
             services,

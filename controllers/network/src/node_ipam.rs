@@ -167,7 +167,9 @@ fn subnets(node: &Node, range: ClusterRange) -> Vec<String> {
     let cidrs = listed.map(String::as_str).chain(pod_cidr(node));
     // kube-controller-manager may have given the node different places in the two families.
     let indices = cidrs.flat_map(|cidr| range.indices(cidr).chain(range.index_v6(cidr)));
-    BTreeSet::from_iter(indices)
+    indices
+        .into_iter()
+        .collect::<BTreeSet<_>>()
         .into_iter()
         .map(|index| index.to_string())
         .chain(pod_cidr(node).is_none().then(|| BARE.to_owned()))

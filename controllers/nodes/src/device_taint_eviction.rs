@@ -170,7 +170,10 @@ impl Controller for DeviceTaintEvictionController {
         });
         let claims = self.claims_by_pool.clone();
         let tainted = self.slices.index("tainted-pool", |slice| {
-            Vec::from_iter(has_evicting_taint(slice).then(|| pool_of_slice(slice)))
+            has_evicting_taint(slice)
+                .then(|| pool_of_slice(slice))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         // Any change of a pool may decide which of its generations counts.
         watches.related(&self.slices, move |slice| -> Vec<Key> {

@@ -101,9 +101,14 @@ impl NodeLifecycleController {
         Self {
             pods_by_node: node_state::pods_by_node(&pods),
             unsettled: nodes.index(UNSETTLED, |node| {
-                Vec::from_iter((!is_settled(node)).then(|| UNSETTLED.to_owned()))
+                (!is_settled(node))
+                    .then(|| UNSETTLED.to_owned())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
-            groups: nodes.index("disruption-group", |node| Vec::from_iter(zones::group(node))),
+            groups: nodes.index("disruption-group", |node| {
+                zones::group(node).into_iter().collect::<Vec<_>>()
+            }),
             peer_reports: PeerReports::new(&nodes),
             backlog: Arc::default(),
             nodes,
@@ -131,7 +136,7 @@ impl NodeLifecycleController {
         let mut backlog = self.backlog.lock();
         let mut pods = Vec::new();
         let marks = due_marks(observed, observed.was_fully_disrupted);
-        for (name, mark) in context.rotated_after_failure(Vec::from_iter(marks)) {
+        for (name, mark) in context.rotated_after_failure(marks.into_iter().collect::<Vec<_>>()) {
             let Some(known) = backlog
                 .unmarked
                 .get_mut(name)

@@ -151,10 +151,16 @@ impl PodGcController {
         Self {
             by_node: node_state::pods_by_node(&pods),
             collectable: pods.index("collectable", |pod| {
-                Vec::from_iter(collectable(pod).map(str::to_owned))
+                collectable(pod)
+                    .map(str::to_owned)
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             out_of_service: nodes.index(OUT_OF_SERVICE, |node| {
-                Vec::from_iter(is_out_of_service(node).then(|| OUT_OF_SERVICE.to_owned()))
+                is_out_of_service(node)
+                    .then(|| OUT_OF_SERVICE.to_owned())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             pods,
             nodes,
@@ -203,7 +209,10 @@ impl Controller for PodGcController {
         // Trigger a plan at once for a terminating pod that was never scheduled.
         watches.on(&self.pods, |change| {
             let is_unassigned = change.new.as_deref().and_then(collectable) == Some(UNASSIGNED);
-            Vec::from_iter(is_unassigned.then(|| Key::cluster(UNASSIGNED)))
+            is_unassigned
+                .then(|| Key::cluster(UNASSIGNED))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
     }
 

@@ -131,7 +131,7 @@ fn pod_key(pod: &Pod) -> Key {
 fn keys_of_pod(change: &Change<Pod>) -> Vec<Key> {
     let new = change.new.as_deref();
     let waiting = new.filter(|pod| plan::has_claims(pod) && pod_state::is_active(pod));
-    let mut keys = Vec::from_iter(waiting.map(pod_key));
+    let mut keys: Vec<_> = waiting.map(pod_key).into_iter().collect();
     let is_gone = |old: &&Pod| new.is_none_or(|new| new.metadata.uid != old.metadata.uid);
     let gone = change.old.as_deref().filter(is_gone);
     for pod in gone.into_iter().chain(new.filter(|pod| plan::is_done(pod))) {

@@ -282,7 +282,10 @@ impl Controller for TaintEvictionController {
                 let node = nodes.get(&Key::cluster(pod_state::node(pod)));
                 node.is_some_and(|node| !no_execute_taints(&node).is_empty())
             };
-            Vec::from_iter(new.filter(is_exposed).map(|pod| Key::from_meta(&pod.metadata)))
+            new.filter(is_exposed)
+                .map(|pod| Key::from_meta(&pod.metadata))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         let pods = self.pods_by_node.clone();
         watches.on(&self.nodes, move |change| {

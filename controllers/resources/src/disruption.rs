@@ -73,7 +73,7 @@ impl DisruptionController {
                 let pods = owners.flat_map(|uid| pods.owned_by(meta.namespace(), uid));
                 keys.extend(pods.flat_map(|pod| budgets_of(&budgets, &pod)));
             }
-            Vec::from_iter(keys)
+            keys.into_iter().collect::<Vec<_>>()
         });
     }
 }

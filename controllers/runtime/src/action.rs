@@ -69,7 +69,7 @@ pub fn time_left(left: jiff::SignedDuration) -> Option<Duration> {
 
 impl From<Vec<Action>> for Plan {
     fn from(actions: Vec<Action>) -> Self {
-        Actions::from_iter(actions).into()
+        actions.into_iter().collect::<Actions>().into()
     }
 }
 

@@ -434,7 +434,11 @@ async fn jobs_end_and_leave_no_finalizer_whatever_happens_to_their_pods() {
         let all = wait("three pods", || async {
             Some(pods.list(&own).await.ok()?.items).filter(|all| all.len() == 3)
         });
-        Vec::from_iter(all.await.into_iter().map(|pod| pod.metadata.name.unwrap()))
+        all.await
+            .into_iter()
+            .map(|pod| pod.metadata.name.unwrap())
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     let params = PatchParams::default();
     let end = async |pod: &str, phase: &str| {

@@ -83,11 +83,13 @@ impl Controller for DeploymentController {
                 .controller_key("ReplicaSet")
                 .and_then(|key| sets.get(&key));
             let key = set.and_then(|set| set.metadata.controller_key("Deployment"));
-            Vec::from_iter(key.filter(|key| {
+            key.filter(|key| {
                 deployments
                     .get(key)
                     .is_some_and(|deployment| recreates(&deployment))
-            }))
+            })
+            .into_iter()
+            .collect::<Vec<_>>()
         });
     }
 

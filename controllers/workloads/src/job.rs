@@ -54,7 +54,10 @@ impl JobController {
             pods: informers.cache(),
             owned_pods: Children::new(&informers.cache()),
             tracked_pods: informers.cache::<Pod>().index("tracker", |pod| {
-                Vec::from_iter(abandoned::job_of_pod(pod).map(|key| key.to_string()))
+                abandoned::job_of_pod(pod)
+                    .map(|key| key.to_string())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             initial_backoff,
             backoffs: Mutex::default(),
@@ -123,7 +126,9 @@ impl Controller for JobController {
                 .old
                 .as_deref()
                 .filter(|old| Some(old.metadata.uid()) != uid);
-            Vec::from_iter(gone.map(|job| abandoned::key(&Key::from_meta(&job.metadata))))
+            gone.map(|job| abandoned::key(&Key::from_meta(&job.metadata)))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         let jobs = self.jobs.clone();
         watches.on(&self.pods, move |change| {
@@ -133,7 +138,7 @@ impl Controller for JobController {
                 let uid = job.as_ref().map(|job| job.metadata.uid());
                 abandoned::is_abandoned(pod, uid).then(|| abandoned::key(&key))
             });
-            Vec::from_iter(lost)
+            lost.into_iter().collect::<Vec<_>>()
         });
     }
 

@@ -139,7 +139,10 @@ impl ReplicaSetController {
             deployments: informers.cache(),
             nodes: informers.cache(),
             failing_nodes: informers.cache::<Node>().index("failing", |node| {
-                Vec::from_iter((!failures(node).is_empty()).then(|| node.metadata.name().to_owned()))
+                (!failures(node).is_empty())
+                    .then(|| node.metadata.name().to_owned())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             pods_by_node: node_state::pods_by_node(&informers.cache()),
             owned_sets: Children::new(&informers.cache()),

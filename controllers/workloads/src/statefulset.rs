@@ -69,7 +69,9 @@ impl Controller for StatefulSetController {
                 let (set, _) = pod.metadata.name().rsplit_once('-')?;
                 Some(Key::new(pod.metadata.namespace(), set))
             });
-            Vec::from_iter(key.filter(|key| sets.get(key).is_some()))
+            key.filter(|key| sets.get(key).is_some())
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         // Requeue the set when one of its PVCs appears, is deleted or gets other owners.
         // With `OrderedReady`, the next ordinal waits for each of these.

@@ -59,7 +59,11 @@ pub fn contexts(path: &Path) -> anyhow::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let config = parse(path)?;
-    Ok(Vec::from_iter(config.context_names().map(str::to_owned)))
+    Ok(config
+        .context_names()
+        .map(str::to_owned)
+        .into_iter()
+        .collect::<Vec<_>>())
 }
 
 fn parse(path: &Path) -> anyhow::Result<Kubeconfig> {
@@ -146,7 +150,7 @@ pub fn path() -> anyhow::Result<PathBuf> {
 /// Returns the kubeconfig files to change. Under `sudo`, the invoking user's file comes first.
 pub fn paths() -> anyhow::Result<Vec<PathBuf>> {
     let user_home = named().is_none().then(sudo::home).flatten();
-    let mut paths = Vec::from_iter(user_home.map(|home| home.join(IN_HOME)));
+    let mut paths: Vec<_> = user_home.map(|home| home.join(IN_HOME)).into_iter().collect();
     paths.push(path()?);
     paths.dedup();
     Ok(paths)

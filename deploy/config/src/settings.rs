@@ -175,9 +175,12 @@ mod tests {
         let all = [&server, &agent, &directories]
             .into_iter()
             .flat_map(Command::get_arguments);
-        let flags = BTreeSet::from_iter(all.filter_map(clap::Arg::get_long).chain(["no-node"]));
-        let rows = BTreeSet::from_iter(TABLE.iter().map(|row| row.key));
-        assert_eq!(Vec::from_iter(flags.symmetric_difference(&rows)), [&""; 0]);
+        let flags: BTreeSet<_> = all.filter_map(clap::Arg::get_long).chain(["no-node"]).collect();
+        let rows: BTreeSet<_> = TABLE.iter().map(|row| row.key).into_iter().collect();
+        assert_eq!(
+            flags.symmetric_difference(&rows).into_iter().collect::<Vec<_>>(),
+            [&""; 0]
+        );
         assert_eq!(rows.len(), TABLE.len());
         for row in TABLE {
             let fits = match row.scope {

@@ -155,7 +155,11 @@ impl Sorted {
             }
             _ => Some(format!("--{ours}={value}")),
         };
-        let values = Vec::from_iter(component.values(name).filter(|value| !value.is_empty()));
+        let values: Vec<_> = component
+            .values(name)
+            .filter(|value| !value.is_empty())
+            .into_iter()
+            .collect();
         let mut add = |values: &[&str], origin: String| {
             self.settings.push(Setting {
                 name: ours.to_owned(),
@@ -251,7 +255,11 @@ pub fn usable(
         let with = |choice: &[usize]| {
             [
                 &kept[..],
-                &Vec::from_iter(choice.iter().map(|at| rest[*at].clone())),
+                &choice
+                    .iter()
+                    .map(|at| rest[*at].clone())
+                    .into_iter()
+                    .collect::<Vec<_>>(),
             ]
             .concat()
         };
@@ -302,6 +310,6 @@ fn is_same<'a>(known: &'a str, value: &'a str) -> bool {
         return boolean(value) == Some(known);
     }
     let duration = |text: &str| text.parse::<jiff::SignedDuration>().ok();
-    let set = |text: &'a str| BTreeSet::from_iter(text.split(','));
+    let set = |text: &'a str| text.split(',').collect::<BTreeSet<_>>();
     set(known) == set(value) || duration(known).is_some_and(|known| duration(value) == Some(known))
 }

@@ -360,7 +360,7 @@ fn settings(
             .next()
             .unwrap_or_default()
             .trim_start_matches("error: ");
-        anyhow::anyhow!("{}", Vec::from_iter(cause.split_whitespace()).join(" "))
+        anyhow::anyhow!("{}", cause.split_whitespace().collect::<Vec<_>>().join(" "))
     })?;
     let Command::Server(server) = parsed.command else {
         bail!("internal error: the flags aren't those of a server");

@@ -37,7 +37,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
             let others = members
                 .into_iter()
                 .filter(|member| !etcd::has_url(member, own) && !member.is_learner);
-            let urls = Vec::from_iter(others.flat_map(|member| member.client_ur_ls));
+            let urls: Vec<_> = others.flat_map(|member| member.client_ur_ls).collect();
             ensure!(
                 !urls.is_empty(),
                 "this is the last control plane: run `trireme kubeadm import` here"

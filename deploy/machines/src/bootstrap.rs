@@ -140,7 +140,7 @@ async fn list_tokens(target: &Target, output: Output, local: LocalClient) -> any
         let entries = tokens
             .iter()
             .map(|token| json!({"id": token.id, "for": token.right, "expires": token.expiration}));
-        return print_json(&Vec::from_iter(entries));
+        return print_json(&entries.into_iter().collect::<Vec<_>>());
     }
     println!("{:<8} {:<8} EXPIRES", "ID", "FOR");
     for token in tokens {

@@ -69,7 +69,7 @@ impl Children {
 
     /// Returns a check of whether a child process has exited for good, because the cluster has removed it.
     pub(crate) fn is_any_removed(&self) -> impl Fn() -> bool + use<> {
-        let ended = Vec::from_iter(self.0.iter().map(|part| part.ended.clone()));
+        let ended: Vec<_> = self.0.iter().map(|part| part.ended.clone()).into_iter().collect();
         move || ended.iter().any(CancellationToken::is_cancelled)
     }
 

@@ -246,7 +246,7 @@ mod tests {
             let others = arguments
                 .filter(|flag| setting(flag).is_none())
                 .filter_map(|flag| flag.get_long());
-            assert_eq!(Vec::from_iter(others).join(" "), expected);
+            assert_eq!(others.into_iter().collect::<Vec<_>>().join(" "), expected);
         }
     }
 

@@ -55,7 +55,7 @@ fn list(directory: &Path, output: Output) -> anyhow::Result<()> {
         let entries = ends.map(
             |end| json!({"name": end.name, "ends": end.until.to_string(), "days_left": days_left(end.until)}),
         );
-        return print_json(&Vec::from_iter(entries));
+        return print_json(&entries.into_iter().collect::<Vec<_>>());
     }
     println!("{:<28} {:<12} DAYS LEFT", "CERTIFICATE", "ENDS");
     for end in ends {

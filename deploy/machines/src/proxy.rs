@@ -42,7 +42,7 @@ pub(crate) fn variables(directories: &Directories) -> anyhow::Result<Variables> 
             .node()
             .map(|agent| (agent.address, agent.network, agent.servers))?,
     };
-    let mut direct = Vec::from_iter(all.remove(NO_PROXY));
+    let mut direct: Vec<_> = all.remove(NO_PROXY).into_iter().collect();
     let (pods, services, domain) = (network.pod_cidr, network.service_cidr, network.cluster_domain);
     direct.push(format!(
         "localhost,127.0.0.1,{address},{pods},{services},.svc,.{domain}"
@@ -81,7 +81,13 @@ fn lacking(saved: &str, is_set: impl Fn(&str) -> bool) -> Variables {
         let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='))?;
         let quoted = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let parts = quoted.unwrap_or(value).split("\\\\");
-        Some(Vec::from_iter(parts.map(|part| part.replace("\\\"", "\""))).join("\\"))
+        Some(
+            parts
+                .map(|part| part.replace("\\\"", "\""))
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join("\\"),
+        )
     };
     let unset = NAMES
         .into_iter()
@@ -99,7 +105,7 @@ pub(crate) fn pass_on(pki: &Path, start: impl FnOnce(&Path) -> anyhow::Result<()
 }
 
 fn write(file: &Path, variables: &Variables) -> anyhow::Result<()> {
-    let text = String::from_iter(variables.iter().map(line));
+    let text: String = variables.iter().map(line).into_iter().collect();
     files::write(file, text.as_bytes(), files::SECRET)
 }
 
@@ -128,7 +134,7 @@ mod tests {
     fn a_process_takes_only_the_saved_variables_that_it_lacks() {
         let url = r#"http://me:a\"$b\\@proxy.invalid/\"#;
         let mut saved = Variables::from(NAMES.map(|name| (name, url.to_owned())));
-        let text = String::from_iter(saved.iter().map(line));
+        let text: String = saved.iter().map(line).into_iter().collect();
         assert_eq!(lacking(&text, |_| false), saved);
         saved.retain(|name, _| !["HTTPS_PROXY", "NO_PROXY"].contains(name));
         assert_eq!(

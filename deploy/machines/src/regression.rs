@@ -234,20 +234,23 @@ async fn observe<F: Future<Output = Problems>>(
             return Ok(());
         }
         let now = Instant::now();
-        let lasting = Vec::from_iter(found.into_iter().filter_map(|(name, problem)| {
-            let since = *seen_since.entry(name).or_insert(now);
-            (now - since >= problem.grace_period || now - start >= TRIAL_TIMEOUT).then_some(problem)
-        }));
+        let lasting: Vec<_> = found
+            .into_iter()
+            .filter_map(|(name, problem)| {
+                let since = *seen_since.entry(name).or_insert(now);
+                (now - since >= problem.grace_period || now - start >= TRIAL_TIMEOUT).then_some(problem)
+            })
+            .collect();
         if !lasting.is_empty() {
             let is_refusal = lasting
                 .iter()
                 .all(|problem| problem.grace_period == REFUSAL_GRACE_PERIOD);
-            let shown = Vec::from_iter(
-                lasting
-                    .into_iter()
-                    .take(MAX_SHOWN)
-                    .map(|problem| problem.description),
-            );
+            let shown: Vec<_> = lasting
+                .into_iter()
+                .take(MAX_SHOWN)
+                .map(|problem| problem.description)
+                .into_iter()
+                .collect();
             bail!(
                 "{}{}",
                 shown.join("; "),
@@ -274,7 +277,7 @@ mod tests {
         ], "gaps": [{"what": "nodes"}, {"what": "secrets", "forbidden": true}]});
         let found = problems(&serde_json::from_value(report).unwrap());
         assert_eq!(
-            Vec::from_iter(found.keys()),
+            found.keys().collect::<Vec<_>>(),
             ["Node w: node", "gap: nodes", "store"]
         );
     }
@@ -283,7 +286,10 @@ mod tests {
         let round = Cell::new(0);
         let examine = || async {
             let problem = (String::new(), Problem::new(String::new()));
-            Problems::from_iter(has_problem(round.replace(round.get() + 1)).then_some(problem))
+            has_problem(round.replace(round.get() + 1))
+                .then_some(problem)
+                .into_iter()
+                .collect::<Problems>()
         };
         observe(Duration::from_secs(5), examine).await.is_ok()
     }

@@ -227,7 +227,7 @@ fn show(list: &RevocationList, output: Output) -> anyhow::Result<()> {
         let entries = rows.map(|(kind, name, Revocation { time, reason })| {
             json!({"kind": kind, "name": name, "time": time, "reason": reason})
         });
-        return print_json(&Vec::from_iter(entries));
+        return print_json(&entries.into_iter().collect::<Vec<_>>());
     }
     println!("{:<7} {:<41} {:<21} REASON", "KIND", "NAME", "REVOKED");
     for (kind, name, Revocation { time, reason }) in rows {

@@ -196,7 +196,10 @@ pub async fn remove_machine(options: &Remove) -> anyhow::Result<()> {
     // The machine isn't lost while its agent runs. Its Node would still look ready just after a power cut.
     let hosts = endpoints.iter().map(|endpoint| host(endpoint));
     let hosts = hosts.chain(node.as_ref().and_then(api::internal_address));
-    let agents = Vec::from_iter(hosts.map(|host| format!("{host}:{AGENT_PORT}")));
+    let agents: Vec<_> = hosts
+        .map(|host| format!("{host}:{AGENT_PORT}"))
+        .into_iter()
+        .collect();
     endpoints.extend(agents);
     endpoints.dedup();
     for endpoint in endpoints {
@@ -217,7 +220,7 @@ fn server_endpoints(name: &str, members: &[Member], machines: &[Machine]) -> Opt
         .iter()
         .filter(|machine| machine.name == name || machine.address == name);
     let peers = members.map(|member| Some(member.peer_ur_ls.first()?.split_once("://")?.1.to_owned()));
-    let found = Vec::from_iter(peers.chain(machines.map(|machine| machine.api.clone())));
+    let found: Vec<_> = peers.chain(machines.map(|machine| machine.api.clone())).collect();
     (!found.is_empty()).then(|| found.into_iter().flatten().collect())
 }
 

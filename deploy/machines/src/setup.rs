@@ -125,14 +125,16 @@ pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()>
         (format!("trireme@{endpoint}"), address)
     });
     // This server's context comes last, so that it becomes the current context.
-    let contexts = Vec::from_iter(endpoints.chain([("trireme".to_owned(), server.api_address())]));
+    let contexts: Vec<_> = endpoints
+        .chain([("trireme".to_owned(), server.api_address())])
+        .collect();
     let entries = contexts.iter().map(|(name, address)| kubeconfig::Entry {
         name,
         server: address,
         ca_pem: &ca_pem,
         identity: &identity,
     });
-    kubeconfig::add_all(&admin_conf(directory), &Vec::from_iter(entries))
+    kubeconfig::add_all(&admin_conf(directory), &entries.into_iter().collect::<Vec<_>>())
 }
 
 /// Waits until this machine's API server is ready. Returns an administrator's client for it.

@@ -60,7 +60,7 @@ impl Record {
                 true => server.store_members(env)?.list().await?,
                 false => Vec::new(),
             };
-            let members = Vec::from_iter(members.iter().map(KnownMember::from));
+            let members: Vec<_> = members.iter().map(KnownMember::from).into_iter().collect();
             let topology = plan::adopt(Size::of(&machines).servers, &members);
             store.replace(TOPOLOGY, 0, &topology).await?;
         }

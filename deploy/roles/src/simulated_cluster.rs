@@ -109,7 +109,7 @@ impl SimulatedCluster {
             config.size = self.node_size;
             config
         });
-        let configs = futures::stream::iter(Vec::from_iter(configs));
+        let configs = futures::stream::iter(configs.into_iter().collect::<Vec<_>>());
         let simulation = Simulation::new(env).without_taint();
         let nodes = simulated_nodes::run_all(simulation, Pki::new(&self.pki), configs);
         supervisor.start("nodes", |stop| {

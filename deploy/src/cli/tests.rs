@@ -70,7 +70,7 @@ fn long_lists_of_flags_have_headings() {
         let flags = command
             .get_arguments()
             .filter(|flag| flag.get_help_heading().is_none());
-        let names = Vec::from_iter(flags.filter_map(clap::Arg::get_long));
+        let names: Vec<_> = flags.filter_map(clap::Arg::get_long).collect();
         assert!(names.len() <= 12, "{path}: add some of {names:?} to headings.rs");
     }
 }
@@ -78,7 +78,7 @@ fn long_lists_of_flags_have_headings() {
 #[test]
 fn headings_name_only_flags_that_exist() {
     let program = tree();
-    let commands = BTreeMap::from_iter(all(&program, ""));
+    let commands: BTreeMap<_, _> = all(&program, "").into_iter().collect();
     for heading in HEADINGS {
         for pattern in heading.flags {
             let flags = heading
@@ -142,7 +142,11 @@ fn commands_that_show_something_take_the_same_flags() {
             assert_eq!(output.get_short(), Some('o'), "{path}");
             let values = output.get_possible_values();
             assert_eq!(
-                Vec::from_iter(values.iter().map(|value| value.get_name())),
+                values
+                    .iter()
+                    .map(|value| value.get_name())
+                    .into_iter()
+                    .collect::<Vec<_>>(),
                 ["text", "json"],
                 "{path}"
             );

@@ -30,8 +30,10 @@ fn pages() -> Vec<(PathBuf, String)> {
 fn the_cluster_files_are_valid() {
     let pages = pages();
     let blocks = pages.iter().flat_map(|(_, page)| blocks(page, "yaml"));
-    let files =
-        Vec::from_iter(blocks.filter(|block| block.contains("apiVersion: trireme.io/v1\nkind: Cluster")));
+    let files: Vec<_> = blocks
+        .filter(|block| block.contains("apiVersion: trireme.io/v1\nkind: Cluster"))
+        .into_iter()
+        .collect();
     assert!(!files.is_empty());
     for text in files {
         assert!(

@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_example_has_only_valid_flags() {
-        let words = Vec::from_iter(EXAMPLE.split(' ').map(str::to_owned));
+        let words: Vec<_> = EXAMPLE.split(' ').map(str::to_owned).into_iter().collect();
         let rest = command_line::parse(&words, &mut Settings::default()).expect("valid flags");
         assert!(rest.is_empty(), "{rest:?}");
     }

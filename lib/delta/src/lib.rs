@@ -107,7 +107,7 @@ mod tests {
             json!({"addresses": [format!("10.0.{host}.2")], "conditions": {"ready": true, "serving": true},
                 "nodeName": format!("node-{host}"), "targetRef": {"kind": "Pod", "name": format!("web-{host}")}})
         });
-        json!({"metadata": {"resourceVersion": revision.to_string()}, "endpoints": Vec::from_iter(endpoints)})
+        json!({"metadata": {"resourceVersion": revision.to_string()}, "endpoints": endpoints.into_iter().collect::<Vec<_>>()})
             .to_string()
     }
 

@@ -53,7 +53,7 @@ fn beside(program: &Path) -> Option<PathBuf> {
 
 /// Returns the directories of the new `PATH`, or `None` if `path` has the bundle in its place already.
 fn search_path(bundle: &Path, path: Option<&OsStr>) -> Option<Vec<PathBuf>> {
-    let given = Vec::from_iter(path.into_iter().flat_map(std::env::split_paths));
+    let given: Vec<_> = path.into_iter().flat_map(std::env::split_paths).collect();
     let (runtime, others) = (bundle.join("containerd"), bundle.join("bin"));
     if given.first() == Some(&runtime) && given.contains(&others) {
         return None;

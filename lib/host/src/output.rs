@@ -77,7 +77,7 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
             .iter()
             .zip(widths)
             .map(|(cell, width)| format!("{cell:<width$}"));
-        text += Vec::from_iter(cells).join("   ").trim_end();
+        text += cells.into_iter().collect::<Vec<_>>().join("   ").trim_end();
         text.push('\n');
     }
     text

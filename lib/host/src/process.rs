@@ -335,7 +335,11 @@ pub fn descendants(ancestors: &[Identity]) -> Vec<Vec<Identity>> {
     let parents = parents();
     let of = |ancestor: &Identity| {
         let family = with_descendants(
-            BTreeSet::from_iter(ancestor.is_alive().then_some(ancestor.pid)),
+            ancestor
+                .is_alive()
+                .then_some(ancestor.pid)
+                .into_iter()
+                .collect::<BTreeSet<_>>(),
             &parents,
         );
         family

@@ -209,7 +209,12 @@ fn cidr(text: &str) -> Option<IpNet> {
         part.parse()
             .map_or_else(|_| part.to_owned(), |number: u8| number.to_string())
     };
-    let address = Vec::from_iter(address.split('.').map(plain)).join(".");
+    let address = address
+        .split('.')
+        .map(plain)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(".");
     IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
 }
 

@@ -29,11 +29,11 @@ async fn exchange(
         clients.lock().push(Box::new(client));
         servers.push(server);
     }
-    let given = Vec::from_iter(
-        given
-            .iter()
-            .map(|(name, value)| (name.to_string(), value.to_string())),
-    );
+    let given: Vec<_> = given
+        .iter()
+        .map(|(name, value)| (name.to_string(), value.to_string()))
+        .into_iter()
+        .collect();
     let result = async {
         let dial = |_| std::future::ready(Ok(clients.lock().remove(0))).boxed();
         let response = get(&dial, &mut url, headers(&given, "test")?).await?;

@@ -47,8 +47,10 @@ fn plain() -> impl Strategy<Value = Plain> {
         name().prop_map(Plain::from),
     ];
     scalar.prop_recursive(4, 200, 8, |inner| {
-        let members =
-            |count| prop::collection::vec((name(), inner.clone()), count).prop_map(Plain::from_iter);
+        let members = |count| {
+            prop::collection::vec((name(), inner.clone()), count)
+                .prop_map(|members| members.into_iter().collect::<Plain>())
+        };
         prop_oneof![
             4 => prop::collection::vec(inner.clone(), 0..4).prop_map(Plain::from),
             8 => members(0..5),
@@ -294,11 +296,11 @@ fn a_comparison_with_an_equal_tree_parses_nothing() {
 fn a_text_equals_only_its_own_tree() {
     let values = r#"1 10 1.0 null true "1" "" "\\n" "\n" "a\",\"b" ["a","b"] ["a\",\"b"] [] [1] [1,1] [11]
         [[1],1] [[1,1]] {} {"a":1} {"b":1} {"a":1,"b":1} {"a":1,"a":2} {"a":{}}"#;
-    let texts = Vec::from_iter(
-        values
-            .split_whitespace()
-            .map(|value| format!(r#"{{"a":{value}}}"#)),
-    );
+    let texts: Vec<_> = values
+        .split_whitespace()
+        .map(|value| format!(r#"{{"a":{value}}}"#))
+        .into_iter()
+        .collect();
     for a in &texts {
         for b in &texts {
             for read in [parse, parse_lazily] {

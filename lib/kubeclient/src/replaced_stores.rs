@@ -37,7 +37,12 @@ impl ReplacedStores {
                 return false;
             }
             known.ids.drain(..known.ids.len().saturating_sub(MAX_IDS));
-            let words = Vec::from_iter(known.ids.iter().map(|id| format!("{id:016x}")));
+            let words: Vec<_> = known
+                .ids
+                .iter()
+                .map(|id| format!("{id:016x}"))
+                .into_iter()
+                .collect();
             known.header = HeaderValue::from_str(&words.join(" ")).ok();
             true
         });
@@ -78,7 +83,11 @@ mod tests {
         stores.name_in(&mut request);
         assert!(request.is_empty());
         for words in ["0a", "0b 0a"] {
-            stores.learn_from(&HeaderMap::from_iter([(HEADER, HeaderValue::from_static(words))]));
+            stores.learn_from(
+                &[(HEADER, HeaderValue::from_static(words))]
+                    .into_iter()
+                    .collect::<HeaderMap>(),
+            );
         }
         stores.name_in(&mut request);
         assert_eq!(request[HEADER], "000000000000000a 000000000000000b");

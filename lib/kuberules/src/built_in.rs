@@ -132,7 +132,14 @@ impl FromStr for Disabled {
 
 impl fmt::Display for Disabled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.parts().map(Part::name)).join(","))
+        f.write_str(
+            &self
+                .parts()
+                .map(Part::name)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(","),
+        )
     }
 }
 

@@ -13,7 +13,10 @@ pub fn needed_to_schedule(spec: &PodSpec) -> Vec<&'static str> {
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
     let restarts_all = rules.any(|rule| rule.action == "RestartAllContainers");
-    Vec::from_iter(restarts_all.then_some(RESTART_ALL_CONTAINERS))
+    restarts_all
+        .then_some(RESTART_ALL_CONTAINERS)
+        .into_iter()
+        .collect()
 }
 
 #[cfg(test)]

@@ -26,7 +26,11 @@ impl PathFaults {
     pub fn parse(message: &str) -> Self {
         let names = |label: &str| {
             let lists = message.split("; ").filter_map(|part| part.strip_prefix(label));
-            Vec::from_iter(lists.flat_map(|list| list.split(", ")).map(str::to_owned))
+            lists
+                .flat_map(|list| list.split(", "))
+                .map(str::to_owned)
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         Self {
             silent: names(SILENT),

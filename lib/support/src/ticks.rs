@@ -84,7 +84,11 @@ mod tests {
     fn only_the_first_expected_write_of_an_idle_store_waits() {
         let delays = |times: &[i64]| {
             let mut gathering = Gathering::default();
-            Vec::from_iter(times.iter().map(|time| gathering.delay(at(*time)).as_millis()))
+            times
+                .iter()
+                .map(|time| gathering.delay(at(*time)).as_millis())
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         assert_eq!(delays(&[752, 1502, 1514, 1900, 2245]), [0, 13, 0, 0, 20]);
         assert_eq!(delays(&[752, 2252]), [0, 0], "a tick without a write");

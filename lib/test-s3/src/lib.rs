@@ -140,7 +140,7 @@ fn exchange(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
     let mut lines = reader.by_ref().lines().map_while(Result::ok);
     let first = lines.next().unwrap_or_default();
-    let [method, target, _] = Vec::from_iter(first.split(' '))[..] else {
+    let [method, target, _] = first.split(' ').collect::<Vec<_>>()[..] else {
         return Ok(());
     };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -198,7 +198,7 @@ impl State {
             "POST" if has("uploadId") => {
                 let parts = self.parts.remove(&path).unwrap_or_default();
                 self.objects
-                    .insert(path, Vec::from_iter(parts.into_values()).concat());
+                    .insert(path, parts.into_values().collect::<Vec<_>>().concat());
                 return Response::new(200, "<Result><ETag>1</ETag></Result>");
             }
             "DELETE" if has("uploadId") => drop(self.parts.remove(&path)),
@@ -216,7 +216,7 @@ impl State {
             let key = path.strip_prefix(&bucket)?;
             (key.starts_with(value("prefix")) && key > after).then_some((key, object))
         });
-        let page = Vec::from_iter(found.take(PAGE));
+        let page: Vec<_> = found.take(PAGE).into_iter().collect();
         let mut text = "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>".to_owned();
         text.extend(page.iter().map(|(key, object)| {
             let (size, tag) = (object.len(), tag_of(object));

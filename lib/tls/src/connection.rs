@@ -164,7 +164,11 @@ impl ServerTls {
             proxies: check(proxy_ca)?.zip(proxies.map(|trust| trust.names.clone())),
         };
         // The handshake names both CAs to the client.
-        let all = Vec::from_iter(client_ca.into_iter().chain(proxy_ca)).join("\n");
+        let all = client_ca
+            .into_iter()
+            .chain(proxy_ca)
+            .collect::<Vec<_>>()
+            .join("\n");
         let verifier = check(Some(all.as_str()).filter(|all| !all.is_empty()))?;
         let verifier = verifier.map(|check| Arc::new(DeferredClientCheck(check)) as _);
         Self::fixed(identity, verifier, Some(Arc::new(deferred)), policy)

@@ -124,7 +124,7 @@ fn is_remark(line: &str) -> bool {
 }
 
 fn entry(key: &str, value: &Value) -> Option<String> {
-    yaml::to_string(&Mapping::from_iter([(key.to_owned(), value.clone())])).ok()
+    yaml::to_string(&[(key.to_owned(), value.clone())].into_iter().collect::<Mapping>()).ok()
 }
 
 fn push(out: &mut String, lines: &[&str]) {

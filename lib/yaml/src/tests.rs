@@ -269,7 +269,8 @@ fn trees() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(6, 24, 3, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),
-            prop::collection::vec((strings(), inner), 0..3).prop_map(Value::from_iter),
+            prop::collection::vec((strings(), inner), 0..3)
+                .prop_map(|members| members.into_iter().collect::<Value>()),
         ]
     })
 }

@@ -256,7 +256,11 @@ mod tests {
         for (machine, best) in [("x86_64", "linux/amd64"), ("aarch64", "linux/arm64v8")] {
             assert_eq!(index.best(machine).unwrap().digest, best);
             let named = index.named(machine, "import").unwrap();
-            let named = Vec::from_iter(named.iter().map(|(name, image)| (&**name, &*image.digest)));
+            let named: Vec<_> = named
+                .iter()
+                .map(|(name, image)| (&**name, &*image.digest))
+                .into_iter()
+                .collect();
             assert_eq!(
                 named,
                 [("a:1", best), ("localhost/podman:1", ""), ("import:tag", "")]

@@ -46,7 +46,11 @@ impl Distribution {
 
     /// Says how to install the packages that have these names in Debian.
     pub fn installation(self, packages: &[&str]) -> String {
-        let mut names = Vec::from_iter(packages.iter().map(|package| self.name_of(package)));
+        let mut names: Vec<_> = packages
+            .iter()
+            .map(|package| self.name_of(package))
+            .into_iter()
+            .collect();
         names.sort_unstable();
         names.dedup();
         let command = match self.kind {

@@ -138,7 +138,7 @@ fn without_broad_match(rule: &str) -> Option<&str> {
         let (end, _) = ends.find(|(end, _)| !quoted[..*end].ends_with('\\'))?;
         return Some(&quoted[end + 2..]);
     }
-    match Vec::from_iter(rule.splitn(5, ' '))[..] {
+    match rule.splitn(5, ' ').collect::<Vec<_>>()[..] {
         ["-m", "comment", "--comment", _, rest] => Some(rest),
         ["-m", _, "--ctstate" | "--state", states, rest] if states.contains("NEW") => Some(rest),
         _ => None,
@@ -220,7 +220,14 @@ mod tests {
     }
 
     fn places(listing: &str) -> Vec<String> {
-        let position = |command: String| Vec::from_iter(command.split(' ').take(3)).join(" ");
+        let position = |command: String| {
+            command
+                .split(' ')
+                .take(3)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
         let mut places: Vec<String> = changes(listing).into_iter().map(position).collect();
         places.dedup();
         places

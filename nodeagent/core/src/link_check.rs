@@ -37,11 +37,10 @@ impl LinkFault {
 
     /// A namespace with further devices isn't judged: a VM or a VPN may have taken over, or it is the node's.
     pub fn find(address: IpAddr, [devices, addresses, routes]: [&str; 3]) -> Option<Self> {
-        let names = Vec::from_iter(
-            devices
-                .lines()
-                .filter_map(|line| Some(line.split_once(':')?.0.trim())),
-        );
+        let names: Vec<_> = devices
+            .lines()
+            .filter_map(|line| Some(line.split_once(':')?.0.trim()))
+            .collect();
         let is_plain = |name: &&str| {
             let is_of_multus = name
                 .strip_prefix("net")
@@ -124,7 +123,11 @@ mod tests {
             (v4, "lo ens3 cni0", "", "ens3", None),
             (v4, "", "", "", None),
         ] {
-            let lines = Vec::from_iter(devices.split_whitespace().map(|name| format!("  {name}: 0 0")));
+            let lines: Vec<_> = devices
+                .split_whitespace()
+                .map(|name| format!("  {name}: 0 0"))
+                .into_iter()
+                .collect();
             let table = format!("Inter-|   Receive\n{}", lines.join("\n"));
             let found = LinkFault::find(address, [table.as_str(), addresses, routes]);
             assert_eq!(found, expected, "{devices}, {addresses}");
@@ -139,8 +142,8 @@ mod tests {
         }
         let rounds = (1..=125).filter(|_| check.is_due() && check.conclude(Some(NoRoute)).is_some());
         assert_eq!(
-            Vec::from_iter(rounds),
-            Vec::from_iter((6..=63).step_by(3).chain([93, 123]))
+            rounds.into_iter().collect::<Vec<_>>(),
+            (6..=63).step_by(3).chain([93, 123]).collect::<Vec<_>>()
         );
     }
 }

@@ -17,7 +17,7 @@ pub fn local_firewall_changes(listing: &str, tag: &str, subnet: Option<IpNet>) -
         .replace(AGENT_COMMENT, "--comment agent-")
         .replace(&own, AGENT_COMMENT);
     let allowed = AllowedTraffic {
-        pods: Vec::from_iter(subnet),
+        pods: subnet.into_iter().collect(),
         ..AllowedTraffic::default()
     };
     let changes = firewall_changes(&renamed, Family::V4, &allowed).unwrap_or_default();

@@ -153,14 +153,23 @@ impl PortCheck {
 }
 
 fn warning(refused: &[SocketAddr], listeners: &[SocketAddr]) -> String {
-    let refused = Vec::from_iter(refused.iter().map(ToString::to_string)).join(", ");
-    let distinct = BTreeSet::from_iter(listeners.iter().map(ToString::to_string));
+    let refused = refused
+        .iter()
+        .map(ToString::to_string)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(", ");
+    let distinct: BTreeSet<_> = listeners.iter().map(ToString::to_string).into_iter().collect();
     let more = if distinct.len() > MAX_NAMED {
         " and more"
     } else {
         ""
     };
-    let seen = match Vec::from_iter(distinct.into_iter().take(MAX_NAMED))
+    let seen = match distinct
+        .into_iter()
+        .take(MAX_NAMED)
+        .into_iter()
+        .collect::<Vec<_>>()
         .join(", ")
         .as_str()
     {
@@ -205,7 +214,7 @@ mod tests {
             let addresses = ["10.0.0.5", "fd00::5"].map(str::to_owned);
             let found = targets.for_pod(&from_value(both["pod"].take()).unwrap(), &addresses);
             assert_eq!(
-                Vec::from_iter(found.iter().map(SocketAddr::port)),
+                found.iter().map(SocketAddr::port).into_iter().collect::<Vec<_>>(),
                 ports,
                 "{field}"
             );
@@ -267,7 +276,7 @@ mod tests {
                 );
             }
         }
-        assert_eq!(rounds, Vec::from_iter((3..=60).step_by(3).chain([90, 120])));
+        assert_eq!(rounds, (3..=60).step_by(3).chain([90, 120]).collect::<Vec<_>>());
         assert_eq!(check.due(vec![open, new]), [new]);
         assert_eq!(check.conclude(&[], &[]), None);
     }

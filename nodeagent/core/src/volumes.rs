@@ -154,7 +154,12 @@ pub enum VolumeError {
 }
 
 fn listed(errors: &[VolumeError]) -> String {
-    Vec::from_iter(errors.iter().map(ToString::to_string)).join(", ")
+    errors
+        .iter()
+        .map(ToString::to_string)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The sources and keys that a projected volume lacks, so that one event names them all.

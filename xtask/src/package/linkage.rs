@@ -29,12 +29,14 @@ pub fn check(path: &Path, platform: Platform, others: &[&str]) -> anyhow::Result
     let files = elf_files(path)?;
     ensure!(!files.is_empty(), "{} has no program", path.display());
     let names = files.iter().filter_map(|file| file.file_name()?.to_str());
-    let provided = Vec::from_iter(names.chain(others.iter().copied()));
+    let provided: Vec<_> = names.chain(others.iter().copied()).collect();
     for file in &files {
         let mut read = Command::new("readelf");
         read.args(["--wide", "--program-headers", "--dynamic", "--version-info"]);
         let text = shell::output(read.arg(file).env("LC_ALL", "C"))?;
-        let excess = Vec::from_iter(excess(&text, &provided, platform.max_page_bytes));
+        let excess: Vec<_> = excess(&text, &provided, platform.max_page_bytes)
+            .into_iter()
+            .collect();
         ensure!(
             excess.is_empty(),
             "{} needs {}, but packages must run with only glibc {GLIBC}; build them on Debian 12",
@@ -78,7 +80,7 @@ fn excess(readelf: &str, provided: &[&str], page_bytes: u64) -> BTreeSet<String>
     let mut excess = BTreeSet::new();
     let mut library = "";
     for line in readelf.lines() {
-        match Vec::from_iter(line.split_whitespace())[..] {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["LOAD", .., alignment] => {
                 let bytes = u64::from_str_radix(alignment.trim_start_matches("0x"), 16);
                 if !bytes.is_ok_and(|bytes| bytes >= page_bytes) {
@@ -133,7 +135,9 @@ mod tests {
     #[test]
     fn other_libraries_and_newer_or_unknown_symbol_versions_are_refused() {
         assert_eq!(
-            Vec::from_iter(excess(READELF, &["libmnl.so.0"], 4096)),
+            excess(READELF, &["libmnl.so.0"], 4096)
+                .into_iter()
+                .collect::<Vec<_>>(),
             ["GCC_12.0.0", "GLIBC_2.36", "GLIBC_ABI_DT_RELR", "libstdc++.so.6"]
         );
     }

@@ -131,7 +131,11 @@ impl Workspace {
 
     /// Returns nextest's filter for the suite's tests.
     pub fn filter(&self, suite: Suite) -> String {
-        Vec::from_iter(self.programs_in(suite).map(|program| program.filter(suite))).join(" | ")
+        self.programs_in(suite)
+            .map(|program| program.filter(suite))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(" | ")
     }
 
     /// Returns cargo's arguments for the packages of the portable tests. The selected packages determine the

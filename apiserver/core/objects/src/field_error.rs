@@ -81,7 +81,7 @@ impl FieldPath {
             let rest = part.trim_start_matches(|c: char| c.is_ascii_digit());
             if rest.starts_with(']') { rest } else { part }
         });
-        Vec::from_iter(parts).join("[")
+        parts.into_iter().collect::<Vec<_>>().join("[")
     }
 
     #[inline]

@@ -22,8 +22,18 @@ pub(super) fn check(request: &Request<'_>, pod: &Value, account: ServiceAccount<
     ) {
         return Ok(());
     }
-    let mountable = BTreeSet::from_iter(account.secrets().iter().map(|secret| secret.name()));
-    let for_images = BTreeSet::from_iter(account.image_pull_secrets().iter().map(|secret| secret.name()));
+    let mountable: BTreeSet<_> = account
+        .secrets()
+        .iter()
+        .map(|secret| secret.name())
+        .into_iter()
+        .collect();
+    let for_images: BTreeSet<_> = account
+        .image_pull_secrets()
+        .iter()
+        .map(|secret| secret.name())
+        .into_iter()
+        .collect();
     for reference in pod::references(pod) {
         let is_ephemeral = matches!(
             reference.location,

@@ -59,7 +59,12 @@ fn obstacle(pod: Pod<'_>, node: Node<'_>) -> Option<(&'static str, String)> {
         lacking("cpu", Quantity::milli_value),
         lacking("memory", Quantity::value),
     ];
-    let list = Vec::from_iter(lacking.into_iter().flatten()).join("; ");
+    let list = lacking
+        .into_iter()
+        .flatten()
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join("; ");
     (!list.is_empty()).then(|| {
         (
             "NodeCapacity",

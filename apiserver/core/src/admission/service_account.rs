@@ -100,11 +100,13 @@ fn mount_token(mut spec: Edit<'_, PodSpec<'static>>, context: &mut Context<'_>) 
     let mut add_mount = |mut container: Edit<'_, Container<'static>>| {
         let mounts = container.view().volume_mounts();
         if !mounts.iter().any(|mount| mount.mount_path() == MOUNT_PATH) {
-            let mount = Value::from_iter([
+            let mount: Value = [
                 ("mountPath", Value::from(MOUNT_PATH)),
                 ("name", volume.as_str().into()),
                 ("readOnly", true.into()),
-            ]);
+            ]
+            .into_iter()
+            .collect();
             container.list_mut(Container::VOLUME_MOUNTS).push(mount);
             mounted = true;
         }
@@ -116,7 +118,8 @@ fn mount_token(mut spec: Edit<'_, PodSpec<'static>>, context: &mut Context<'_>) 
             ("name", Value::from(volume)),
             ("projected", Value::clone(&TOKEN_SOURCE)),
         ];
-        spec.list_mut(PodSpec::VOLUMES).push(Value::from_iter(volume));
+        spec.list_mut(PodSpec::VOLUMES)
+            .push(volume.into_iter().collect::<Value>());
     }
 }
 

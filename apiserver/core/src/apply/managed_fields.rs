@@ -151,7 +151,12 @@ impl ManagedFields {
             super::take_managed_fields(object);
             return;
         }
-        let mut list = Vec::from_iter(self.entries.into_iter().map(|(key, owned)| entry(key, owned)));
+        let mut list: Vec<_> = self
+            .entries
+            .into_iter()
+            .map(|(key, owned)| entry(key, owned))
+            .into_iter()
+            .collect();
         list.sort_by(|a, b| order(a).cmp(&order(b)));
         Object::edit(object).metadata().managed_fields().set(list);
     }

@@ -72,9 +72,9 @@ fn merge_lists(old: &[Value], new: &[Value], rule: ListRule<'_>) -> Vec<Value> {
         .eq(right.iter().map(|(element, _)| element))
     {
         let pairs = left.iter().zip(&right);
-        return Vec::from_iter(
-            pairs.filter_map(|((_, old), (_, new))| merge(Some(old), Some(new), rule.item)),
-        );
+        return pairs
+            .filter_map(|((_, old), (_, new))| merge(Some(old), Some(new), rule.item))
+            .collect();
     }
     let mut in_old: BTreeMap<&PathElement, Option<&Value>> = BTreeMap::new();
     for (element, item) in &left {

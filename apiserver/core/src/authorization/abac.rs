@@ -137,7 +137,12 @@ impl Grant {
 
     fn rule(&self) -> Rule {
         let verbs: &[&str] = if self.readonly { &READS } else { &[ALL] };
-        let unless_empty = |text: &str| Vec::from_iter((!text.is_empty()).then(|| text.to_owned()));
+        let unless_empty = |text: &str| {
+            (!text.is_empty())
+                .then(|| text.to_owned())
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         Rule {
             verbs: verbs.iter().map(|&verb| verb.to_owned()).collect(),
             api_groups: vec![self.api_group.clone()],
@@ -202,7 +207,11 @@ mod tests {
         let allowed = requests
             .iter()
             .filter(|(_, request)| policy.authorize(request).allowed());
-        Vec::from_iter(allowed.map(|(name, _)| *name)).join(" ")
+        allowed
+            .map(|(name, _)| *name)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]

@@ -103,7 +103,7 @@ fn api_services_order_their_groups_and_versions() {
     });
     let names = |catalog: Catalog| {
         let groups = catalog.groups.into_iter().filter(|group| !group.name.is_empty());
-        Vec::from_iter(groups.map(|group| group.name))
+        groups.map(|group| group.name).into_iter().collect::<Vec<_>>()
     };
     let group = prioritized.group("b.test").unwrap();
     assert_eq!(group["preferredVersion"]["version"], "v1alpha1");

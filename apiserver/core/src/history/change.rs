@@ -74,7 +74,12 @@ pub fn describe(at: Moment, before: Option<&Value>, after: Option<&Value>) -> Ch
         (change.r#type, change.only_status) = (ChangeType::Updated, true);
         let owners = entries(after).iter();
         let owners = owners.filter_map(|entry| Some((manager(entry), entry["fieldsV1"].as_object()?)));
-        change.compare("", Some(before), Some(after), &Vec::from_iter(owners));
+        change.compare(
+            "",
+            Some(before),
+            Some(after),
+            &owners.into_iter().collect::<Vec<_>>(),
+        );
         change.only_status &= !change.fields.is_empty();
     } else {
         change.r#type = ChangeType::Created;
@@ -193,7 +198,7 @@ impl Change {
 fn below<'a>(owners: &[Owner<'a>], child: impl Fn(&'a Map) -> Option<&'a Value>) -> Vec<Owner<'a>> {
     let named = owners.iter();
     let named = named.filter_map(|(manager, fields)| Some((*manager, child(fields)?.as_object()?)));
-    let named = Vec::from_iter(named);
+    let named: Vec<_> = named.into_iter().collect();
     if !named.is_empty() {
         return named;
     }

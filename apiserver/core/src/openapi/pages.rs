@@ -110,7 +110,9 @@ impl Page {
                 "401": {"description": "Unauthorized"},
             },
         });
-        let paths = Map::from_iter([(format!("/{}/", self.path), json!({"get": get}))]);
+        let paths: Map = [(format!("/{}/", self.path), json!({"get": get}))]
+            .into_iter()
+            .collect();
         with_parts(paths, definitions)
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn path_items(
     let mut items = Map::new();
     for path in resources.iter().flat_map(|resource| paths(resource)) {
         let shared = path.placeholders().map(|(name, what)| placeholder(name, what));
-        let mut item = json!({"parameters": Value::from_iter(shared.chain([query(&PRETTY)]))});
+        let mut item = json!({"parameters": shared.chain([query(&PRETTY)]).collect::<Value>()});
         for one in &path.operations {
             item[one.method] = operation(one);
         }

@@ -118,7 +118,11 @@ impl Group {
             return "accepted".to_owned();
         }
         let values = shown.split(", ").map(|path| match path {
-            "warnings" => BTreeSet::from_iter(written.warnings.clone())
+            "warnings" => written
+                .warnings
+                .clone()
+                .into_iter()
+                .collect::<BTreeSet<_>>()
                 .into_iter()
                 .collect(),
             _ => {
@@ -164,7 +168,7 @@ fn set(parent: &mut Value, path: &[&str], value: Value) {
 fn refusal(error: &ApiError) -> String {
     let causes = error.details.iter().flat_map(|details| &details.causes);
     let causes = causes.map(|cause| format!("{} {}", cause.reason.replace("FieldValue", ""), cause.field));
-    let causes = Vec::from_iter(causes.collect::<BTreeSet<_>>());
+    let causes: Vec<_> = causes.collect::<BTreeSet<_>>().into_iter().collect();
     if error.code == 422 && !causes.is_empty() {
         causes.join(", ")
     } else {

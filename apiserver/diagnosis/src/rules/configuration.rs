@@ -154,11 +154,11 @@ fn outdated(
         return None;
     }
     let pods = match pod_selector(object) {
-        Some(selector) => Vec::from_iter(
-            context
-                .pods(metadata(object).namespace(), &selector)?
-                .take(CONTAINERS),
-        ),
+        Some(selector) => context
+            .pods(metadata(object).namespace(), &selector)?
+            .take(CONTAINERS)
+            .into_iter()
+            .collect::<Vec<_>>(),
         None => vec![object.clone()],
     };
     let is_older = |pod: &Value| {
@@ -177,8 +177,14 @@ fn outdated(
 }
 
 fn unexpanded(container: Container<'_>) -> Option<Finding> {
-    let variables = Vec::from_iter(container.env().iter().take(ITEMS));
-    let words = Vec::from_iter(container.command().iter().chain(container.args()).take(ITEMS));
+    let variables: Vec<_> = container.env().iter().take(ITEMS).into_iter().collect();
+    let words: Vec<_> = container
+        .command()
+        .iter()
+        .chain(container.args())
+        .take(ITEMS)
+        .into_iter()
+        .collect();
     // An image's entrypoint or a script may expand its arguments.
     let has_no_shell =
         !container.command().is_empty() && !words.iter().any(|word| word.ends_with("sh") || *word == "-c");

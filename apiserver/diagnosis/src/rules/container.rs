@@ -190,7 +190,12 @@ pub(super) fn misdirected(pod: &Value, container: Container<'_>, probe: Probe<'_
             "The probe's host is the node's loopback address, not the pod's. Remove host".to_owned(),
         );
     }
-    let declared = Vec::from_iter(container.ports().iter().map(|one| one.container_port()));
+    let declared: Vec<_> = container
+        .ports()
+        .iter()
+        .map(|one| one.container_port())
+        .into_iter()
+        .collect();
     match service::number(port, pod) {
         None => Some(format!(
             "The probe uses the port {}, but no port has that name",
@@ -209,12 +214,12 @@ pub(super) fn misdirected(pod: &Value, container: Container<'_>, probe: Probe<'_
 fn obstacles(pod: &Value, container: Container<'_>) -> impl Iterator<Item = String> {
     let spec = Pod::new(pod).spec();
     let ports = |one: Container<'_>| {
-        Vec::from_iter(
-            one.ports()
-                .iter()
-                .take(16)
-                .map(|port| format!("{}/{}", port.container_port(), port.protocol())),
-        )
+        one.ports()
+            .iter()
+            .take(16)
+            .map(|port| format!("{}/{}", port.container_port(), port.protocol()))
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     let own = ports(container);
     let mut others = spec
@@ -228,7 +233,13 @@ fn obstacles(pod: &Value, container: Container<'_>) -> impl Iterator<Item = Stri
             other.name()
         ))
     });
-    let words = Vec::from_iter(container.command().iter().chain(container.args()).take(4));
+    let words: Vec<_> = container
+        .command()
+        .iter()
+        .chain(container.args())
+        .take(4)
+        .into_iter()
+        .collect();
     let split = match words[..] {
         [shell, "-c", script, _] if shell.ends_with("sh") && !script.contains([' ', '$']) => Some(format!(
             "Its shell runs only `{script}`: the whole script must be one item after -c"
@@ -285,7 +296,7 @@ fn pull(
     // The image's name may contain any word.
     let unquoted: String = error.split('"').step_by(2).collect();
     let words = unquoted.split(' ').filter(|word| !word.contains('/'));
-    let text = Vec::from_iter(words.chain([reason])).join(" ");
+    let text = words.chain([reason]).collect::<Vec<_>>().join(" ");
     let (cause, remedy) = explain(
         &format!("The image {image} can't be pulled"),
         PULLS,

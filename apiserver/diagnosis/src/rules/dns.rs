@@ -47,12 +47,12 @@ pub(super) fn invalid_settings(context: &Context<'_>, config_map: &Value) -> Opt
     let data: BTreeMap<String, String> = data
         .map(|(key, text)| (key.to_owned(), text.to_owned()))
         .collect();
-    let mut mistakes = Vec::from_iter(
-        Forwarding::default()
-            .update(&data)
-            .iter()
-            .map(ToString::to_string),
-    );
+    let mut mistakes: Vec<_> = Forwarding::default()
+        .update(&data)
+        .iter()
+        .map(ToString::to_string)
+        .into_iter()
+        .collect();
     mistakes.extend(
         CustomNames::parse(&data, domain)
             .1

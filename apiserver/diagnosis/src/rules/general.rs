@@ -74,7 +74,10 @@ pub(super) fn bad_condition(context: &Context<'_>, object: &Value) -> Option<Fin
         GRACE_PERIOD
     };
     let all = conditions(object).iter().chain(nested);
-    let bad = Vec::from_iter(all.filter(|one| is_bad(*one) && context.lasted(object, *one) >= grace_period));
+    let bad: Vec<_> = all
+        .filter(|one| is_bad(*one) && context.lasted(object, *one) >= grace_period)
+        .into_iter()
+        .collect();
     let finding = match bad.first() {
         Some(first) => {
             let cause = format!("Its condition {} is {}.", first.type_(), first.status());

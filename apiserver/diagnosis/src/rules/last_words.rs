@@ -77,7 +77,13 @@ fn socket(pod: Pod<'_>, container: Container<'_>, said: &str) -> Option<String> 
         let (_, port) = word.trim_end_matches([':', ',', '"']).rsplit_once(':')?;
         port.parse::<i64>().ok()
     });
-    let declared = |one: Container<'_>| Vec::from_iter(one.ports().iter().map(|port| port.container_port()));
+    let declared = |one: Container<'_>| {
+        one.ports()
+            .iter()
+            .map(|port| port.container_port())
+            .into_iter()
+            .collect::<Vec<_>>()
+    };
     let ports = match named {
         Some(port) => vec![port],
         // With a path, it is about a Unix socket.

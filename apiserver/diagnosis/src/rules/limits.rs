@@ -162,11 +162,15 @@ pub(super) fn disruption_budget(context: &Context<'_>, budget: &Value) -> Option
 /// A quota that is merely used up is no problem until something is refused.
 pub(super) fn quota(quota: &Value) -> Option<Finding> {
     let status = ResourceQuota::new(quota).status();
-    let exceeded = Vec::from_iter(status.hard().iter().filter_map(|(name, hard)| {
-        let hard = scalar(hard);
-        let used = scalar(status.used().get(name)?);
-        (quantity::milli(&used) > quantity::milli(&hard)).then(|| format!("{name}: {used} of {hard}"))
-    }));
+    let exceeded: Vec<_> = status
+        .hard()
+        .iter()
+        .filter_map(|(name, hard)| {
+            let hard = scalar(hard);
+            let used = scalar(status.used().get(name)?);
+            (quantity::milli(&used) > quantity::milli(&hard)).then(|| format!("{name}: {used} of {hard}"))
+        })
+        .collect();
     (!exceeded.is_empty()).then(|| {
         Finding::warning(
             "quota",

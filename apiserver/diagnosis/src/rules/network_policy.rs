@@ -84,14 +84,17 @@ fn lost_namespaces<'a>(context: &Context<'_>, peers: List<'a, NetworkPolicyPeer<
         let found = context.source.select(kind::NAMESPACE, "", wanted);
         found.is_some_and(|all| all.is_empty())
     });
-    Vec::from_iter(lost.map(|wanted| format!("The namespaceSelector {wanted} matches no namespace")))
+    lost.map(|wanted| format!("The namespaceSelector {wanted} matches no namespace"))
+        .into_iter()
+        .collect()
 }
 
 /// Reports a Service if nobody may connect to any of its ports on this pod.
 pub(super) fn blocked(context: &Context<'_>, service: &Value, pod: &Value) -> Option<Finding> {
     let ports = Service::new(service).spec().ports().iter().take(SAMPLE);
-    let targets =
-        Vec::from_iter(ports.filter_map(|port| Some((port.protocol(), number(port.target_port()?, pod)?))));
+    let targets: Vec<_> = ports
+        .filter_map(|port| Some((port.protocol(), number(port.target_port()?, pod)?)))
+        .collect();
     let mut why = format!("no rule allows port {}", targets.first()?.1);
     let mut remedy = "Allow its clients in an ingress rule. A rule names the pod's port, not the Service's.";
     let mut lost = Vec::new();
@@ -191,8 +194,9 @@ pub(super) fn between(
     let server = pod_of(service).filter(|pod| workload_of(pod) != workload_of(&client))?;
     let ports = Service::new(service).spec().ports().iter().take(SAMPLE);
     let ports = ports.filter(|one| port.is_none_or(|port| port == one.port()));
-    let targets =
-        Vec::from_iter(ports.filter_map(|one| Some((one.protocol(), number(one.target_port()?, &server)?))));
+    let targets: Vec<_> = ports
+        .filter_map(|one| Some((one.protocol(), number(one.target_port()?, &server)?)))
+        .collect();
     let first = targets.first()?.1;
     let sides = [("Egress", &client, &server), ("Ingress", &server, &client)];
     sides.into_iter().find_map(|(direction, isolated, peer)| {
@@ -201,8 +205,18 @@ pub(super) fn between(
         for policy in isolating(context, isolated, direction) {
             let spec = NetworkPolicy::new(&policy).spec();
             let rules = match direction {
-                "Egress" => Vec::from_iter(spec.egress().iter().map(|rule| (rule.ports(), rule.to()))),
-                _ => Vec::from_iter(spec.ingress().iter().map(|rule| (rule.ports(), rule.from()))),
+                "Egress" => spec
+                    .egress()
+                    .iter()
+                    .map(|rule| (rule.ports(), rule.to()))
+                    .into_iter()
+                    .collect::<Vec<_>>(),
+                _ => spec
+                    .ingress()
+                    .iter()
+                    .map(|rule| (rule.ports(), rule.from()))
+                    .into_iter()
+                    .collect::<Vec<_>>(),
             };
             for (ports, peers) in rules {
                 if targets

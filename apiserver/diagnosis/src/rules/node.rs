@@ -191,11 +191,11 @@ fn check_or_remove(node: &Value) -> String {
 }
 
 fn pressure(node: &Value, is_joining: bool) -> Option<Finding> {
-    let bad = Vec::from_iter(
-        conditions(node)
-            .iter()
-            .filter(|one| is_bad(*one) && !(is_joining && one.type_() == "NetworkUnavailable")),
-    );
+    let bad: Vec<_> = conditions(node)
+        .iter()
+        .filter(|one| is_bad(*one) && !(is_joining && one.type_() == "NetworkUnavailable"))
+        .into_iter()
+        .collect();
     let first = describe(*bad.first()?);
     let (cause, remedy) = explain(
         &format!("It reports {}", list(bad.iter().map(|one| one.type_()))),

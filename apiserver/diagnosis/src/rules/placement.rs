@@ -122,7 +122,7 @@ fn homes(context: &Context<'_>, claim: &Reference) -> Option<(Vec<Reference>, Se
         .node_affinity()
         .required()
         .node_selector_terms();
-    let [term] = Vec::from_iter(terms.iter().take(2))[..] else {
+    let [term] = terms.iter().take(2).into_iter().collect::<Vec<_>>()[..] else {
         return None;
     };
     let mut selector = Selector::default();
@@ -136,12 +136,15 @@ fn homes(context: &Context<'_>, claim: &Reference) -> Option<(Vec<Reference>, Se
 }
 
 fn pinned_volume(context: &Context<'_>, pod: &Value) -> Option<Finding> {
-    let pinned = Vec::from_iter(
-        claims(pod)
-            .into_iter()
-            .filter_map(|claim| Some((homes(context, &claim)?, claim))),
-    );
-    let stranded = Vec::from_iter(pinned.iter().filter(|((nodes, _), _)| nodes.is_empty()));
+    let pinned: Vec<_> = claims(pod)
+        .into_iter()
+        .filter_map(|claim| Some((homes(context, &claim)?, claim)))
+        .collect();
+    let stranded: Vec<_> = pinned
+        .iter()
+        .filter(|((nodes, _), _)| nodes.is_empty())
+        .into_iter()
+        .collect();
     if let Some(((_, selector), first)) = stranded.first() {
         let remedy = format!(
             "Let that node join again with its disk, unless this cluster is a copy and the node is the original's. To start \
@@ -186,7 +189,10 @@ fn oversized(context: &Context<'_>, pod: &Value, reasons: &str) -> Option<Findin
     let nodes = reasons
         .contains("Insufficient")
         .then(|| context.all(kind::NODE, ""))??;
-    let nodes = Vec::from_iter(context.read(Some(nodes).filter(|nodes| nodes.len() <= MAX_NODES)?));
+    let nodes: Vec<_> = context
+        .read(Some(nodes).filter(|nodes| nodes.len() <= MAX_NODES)?)
+        .into_iter()
+        .collect();
     let mut requests = Pod::new(pod).spec().all_containers().flat_map(|one| {
         one.resources()
             .requests()

@@ -51,18 +51,18 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value, is_subject: bool) -> V
             .map(|one| context.lasted(pod, one))
             .fold(context.age(pod), i64::min);
         let by_node = !matches!(view.status().reason(), "" | "Terminated" | "NodeShutdown");
-        return Vec::from_iter(
-            (is_alone || (by_node && ended < EVICTION_RETENTION))
-                .then(|| failure(context, pod).warning_if(!is_alone)),
-        );
+        return (is_alone || (by_node && ended < EVICTION_RETENTION))
+            .then(|| failure(context, pod).warning_if(!is_alone))
+            .into_iter()
+            .collect();
     }
     if view.spec().node_name().is_empty() {
-        return Vec::from_iter(scheduling::examine(context, pod));
+        return scheduling::examine(context, pod).into_iter().collect();
     }
     if let Some(finding) = without_node(context, pod) {
         return vec![finding];
     }
-    let mut found = Vec::from_iter(for_containers(context, pod).take(8));
+    let mut found: Vec<_> = for_containers(context, pod).take(8).into_iter().collect();
     if found.is_empty() {
         found.extend(match view.status().phase() {
             _ if holds(pod, "Ready") => resize(context, pod),
@@ -310,11 +310,11 @@ fn lingering_sidecar(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         ))
     });
     let (ended, main) = ends.min()?;
-    let running = Vec::from_iter(
-        regular()
-            .filter(|(_, status)| status.state().running().is_set())
-            .map(|(one, _)| one),
-    );
+    let running: Vec<_> = regular()
+        .filter(|(_, status)| status.state().running().is_set())
+        .map(|(one, _)| one)
+        .into_iter()
+        .collect();
     let is_helper = |one: &Container<'_>| {
         !one.ports().is_empty()
             || HELPERS

@@ -37,13 +37,20 @@ pub(super) fn examine(context: &Context<'_>, service: &Value) -> Option<Finding>
         .pods(metadata(service).namespace(), &selector)?
         .take(4 * SAMPLE);
     let ready = pods.filter(|pod| holds(pod, "Ready") && !is_deleted(pod));
-    let sample = Vec::from_iter(ready.take(SAMPLE).map(|pod| refusal(context, service, &pod)));
-    let refusals = Vec::from_iter(sample.iter().flatten());
+    let sample: Vec<_> = ready
+        .take(SAMPLE)
+        .map(|pod| refusal(context, service, &pod))
+        .into_iter()
+        .collect();
+    let refusals: Vec<_> = sample.iter().flatten().into_iter().collect();
     let first = refusals.first()?;
     let target = first.targets.first()?;
     let port = target.port();
     let is_everywhere = refusals.len() == sample.len();
-    let bound = Vec::from_iter(addresses(&first.listeners).filter(|one| one.port() == port));
+    let bound: Vec<_> = addresses(&first.listeners)
+        .filter(|one| one.port() == port)
+        .into_iter()
+        .collect();
     let (why, remedy) = if bound.is_empty() {
         let remedy = match is_everywhere {
             true => {
@@ -117,7 +124,7 @@ pub(super) fn lost_network(context: &Context<'_>, pod: &Value) -> Option<Finding
 fn refusal(context: &Context<'_>, service: &Value, pod: &Value) -> Option<Refusal> {
     let warning = current_warning(context, pod, "NotListening")?;
     let (refused, listeners) = warning.split_once("; ")?;
-    let refused = Vec::from_iter(addresses(refused));
+    let refused: Vec<_> = addresses(refused).into_iter().collect();
     let spec = Service::new(service).spec();
     let families = spec.ip_families();
     let has_family = |one: &SocketAddr| {

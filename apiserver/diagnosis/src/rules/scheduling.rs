@@ -213,7 +213,10 @@ pub(super) fn node_rules(spec: PodSpec<'_>) -> [String; 2] {
             "Its nodeSelector is",
             &Selector::from_labels(spec.node_selector().iter()).to_string(),
         ),
-        labelled("Its nodeAffinity requires", &Vec::from_iter(terms).join(", or ")),
+        labelled(
+            "Its nodeAffinity requires",
+            &terms.into_iter().collect::<Vec<_>>().join(", or "),
+        ),
     ]
 }
 
@@ -225,5 +228,5 @@ fn pod_rules<'a>(terms: List<'a, PodAffinityTerm<'a>>) -> String {
             Some(pods) if pods.is_empty() => format!("any pod in the same {}", term.topology_key()),
             Some(pods) => format!("a pod with {pods} in the same {}", term.topology_key()),
         });
-    Vec::from_iter(terms).join(", and ")
+    terms.into_iter().collect::<Vec<_>>().join(", and ")
 }

@@ -30,7 +30,7 @@ pub(super) fn examine(context: &Context<'_>, service: &Value) -> Vec<Finding> {
         return Vec::new();
     }
     if Service::new(service).spec().type_() == "ExternalName" {
-        return Vec::from_iter(external_name(context, service));
+        return external_name(context, service).into_iter().collect();
     }
     let traffic = match serves(context, &Reference::to(service)) {
         Some(true) => unreachable_pods(context, service)
@@ -194,7 +194,12 @@ fn unmatched_ports(context: &Context<'_>, service: &Value) -> Option<Finding> {
     if pod_selector(service).is_some() || spec.cluster_ip() == "None" {
         return None;
     }
-    let wanted = BTreeSet::from_iter(spec.ports().iter().map(|port| format!("{:?}", port.name())));
+    let wanted: BTreeSet<_> = spec
+        .ports()
+        .iter()
+        .map(|port| format!("{:?}", port.name()))
+        .into_iter()
+        .collect();
     let mut offered = BTreeSet::new();
     for slice in context.read(slices(context, &Reference::to(service))?) {
         let ports = EndpointSlice::new(&slice).ports().iter();
@@ -225,7 +230,10 @@ fn mixed_pods(context: &Context<'_>, service: &Value) -> Option<Finding> {
     }
     let programs = |pod: &Value| {
         let containers = Pod::new(pod).spec().containers().iter();
-        BTreeSet::from_iter(containers.map(|one| images::program(one.image()).to_owned()))
+        containers
+            .map(|one| images::program(one.image()).to_owned())
+            .into_iter()
+            .collect::<BTreeSet<_>>()
     };
     let selector = pod_selector(service)?;
     // The pods are sorted by name, so those of one workload are neighbours.
@@ -328,11 +336,10 @@ fn wrong_port(service: &Value, port: ServicePort<'_>, pod: &Value) -> Option<Fin
             "TCP",
         ))
     });
-    let mut known = Vec::from_iter(
-        declared(pod)
-            .map(|one| (one.container_port(), one.protocol()))
-            .chain(probed),
-    );
+    let mut known: Vec<_> = declared(pod)
+        .map(|one| (one.container_port(), one.protocol()))
+        .chain(probed)
+        .collect();
     known.sort_unstable();
     known.dedup();
     let finding = match number(target, pod) {
@@ -346,9 +353,9 @@ fn wrong_port(service: &Value, port: ServicePort<'_>, pod: &Value) -> Option<Fin
             // A program may listen on a port that it doesn't declare.
             // That is likely if all declared ones are in use.
             let ports = Service::new(service).spec().ports().iter().take(4 * SAMPLE);
-            let used = Vec::from_iter(
-                ports.filter_map(|one| Some((number(one.target_port()?, pod)?, one.protocol()))),
-            );
+            let used: Vec<_> = ports
+                .filter_map(|one| Some((number(one.target_port()?, pod)?, one.protocol())))
+                .collect();
             if declared(pod).next().is_some() {
                 declared(pod).find(|one| !used.contains(&(one.container_port(), one.protocol())))?;
             } else {
@@ -450,7 +457,7 @@ fn load_balancer(context: &Context<'_>, service: &Value) -> Option<Finding> {
 
 fn external_name(context: &Context<'_>, service: &Value) -> Option<Finding> {
     let name = Service::new(service).spec().external_name();
-    let finding = match Vec::from_iter(name.trim_end_matches('.').split('.'))[..] {
+    let finding = match name.trim_end_matches('.').split('.').collect::<Vec<_>>()[..] {
         _ if name.parse::<IpAddr>().is_ok() => Finding::warning(
             "endpoints",
             "Its externalName is an address, which DNS takes for a name.",

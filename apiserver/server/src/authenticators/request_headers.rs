@@ -55,7 +55,7 @@ impl RequestHeaders {
             let mut prefixes = self.extra_prefixes.iter();
             prefixes.any(|prefix| name.as_str().starts_with(prefix.as_str()))
         };
-        let extras = Vec::from_iter(headers.keys().filter(is_extra).cloned());
+        let extras: Vec<_> = headers.keys().filter(is_extra).cloned().into_iter().collect();
         for name in [&self.username, &self.uid, &self.groups, &extras]
             .into_iter()
             .flatten()
@@ -83,6 +83,6 @@ mod tests {
             headers.append(name, HeaderValue::from_static("a"));
         }
         described.remove_from(&mut headers);
-        assert_eq!(Vec::from_iter(headers.keys()), ["accept"]);
+        assert_eq!(headers.keys().collect::<Vec<_>>(), ["accept"]);
     }
 }

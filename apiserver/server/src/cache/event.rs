@@ -171,7 +171,10 @@ impl Event {
         let frame = messages.read(entry, form, self.revision, encoder, |message| {
             let opening = encoder.opening(message.len());
             let pieces = [&*opening].into_iter().chain(message.pieces()).chain([CLOSING]);
-            Bytes::from(watch_frame(change.name(), &Vec::from_iter(pieces)))
+            Bytes::from(watch_frame(
+                change.name(),
+                &pieces.into_iter().collect::<Vec<_>>(),
+            ))
         })?;
         Ok(match shared {
             Some(shared) => shared.get_or_init(|| frame).clone(),

@@ -203,7 +203,13 @@ mod tests {
                 Arc::new(Event::new(revision, Some(Arc::new(entry)), None)),
             );
         }
-        let visited = |filter| Vec::from_iter(history.after(70, &filter).map(|event| event.revision));
+        let visited = |filter| {
+            history
+                .after(70, &filter)
+                .map(|event| event.revision)
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(visited(Filter::namespace("space-3")), [73, 83, 93]);
         assert_eq!(visited(Filter::default()).len(), 30);
     }

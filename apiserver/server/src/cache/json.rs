@@ -193,7 +193,9 @@ impl Json {
 fn common_pieces(object: &Value, metadata_end: usize) -> Vec<Range<usize>> {
     let view = Object::new(object);
     let managers = view.metadata().managed_fields().iter();
-    let mut pieces = Vec::from_iter(managers.filter_map(|manager| manager.fields_v1()?.as_object()?.span()));
+    let mut pieces: Vec<_> = managers
+        .filter_map(|manager| manager.fields_v1()?.as_object()?.span())
+        .collect();
     if view.kind() == "Pod"
         && !view.metadata().owner_references().is_empty()
         && let Some(spec) = object["spec"].as_object()
@@ -202,7 +204,12 @@ fn common_pieces(object: &Value, metadata_end: usize) -> Vec<Range<usize>> {
     {
         // Replicas differ in the strings that follow these marks. A false match only makes another cut.
         let marks = [TOKEN_VOLUME_PREFIX, r#""nodeName":""#].map(|mark| text.match_indices(mark));
-        let mut cuts = Vec::from_iter(marks.into_iter().flatten().map(|(at, mark)| at + mark.len()));
+        let mut cuts: Vec<_> = marks
+            .into_iter()
+            .flatten()
+            .map(|(at, mark)| at + mark.len())
+            .into_iter()
+            .collect();
         cuts.sort_unstable();
         let mut start = 0;
         for cut in cuts.into_iter().chain([text.len()]) {

@@ -42,7 +42,11 @@ fn the_service_accounts_of_a_namespace_leave_descriptors_to_others() {
             .is_ok()
             .then_some((connection, stream))
     };
-    let open = |name: &str| Vec::from_iter((0..50).map_while(|number| connect(&format!("{name}{number}"))));
+    let open = |name: &str| {
+        (0..50)
+            .map_while(|number| connect(&format!("{name}{number}")))
+            .collect::<Vec<_>>()
+    };
     let held =
         ["a", "b", "kube-system"].map(|namespace| open(&format!("system:serviceaccount:{namespace}:")));
     assert_eq!(held.each_ref().map(Vec::len), [15, 5, 50]);

@@ -58,7 +58,7 @@ pub(super) fn lasting(state: &State, account: &Reference) -> Vec<Failures> {
     denials.retain_mut(|series| {
         let request = std::mem::take(&mut series.error);
         let [verb, group, resource, subresource, namespace, name] =
-            Vec::from_iter(request.splitn(6, '/'))[..]
+            request.splitn(6, '/').collect::<Vec<_>>()[..]
         else {
             return false;
         };

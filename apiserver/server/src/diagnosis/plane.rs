@@ -61,7 +61,7 @@ fn for_store(health: &StoreHealth) -> Option<Finding> {
         };
         format!("{name}: {}", member.error.as_deref().unwrap_or("doesn't work"))
     });
-    let errors = Vec::from_iter(errors);
+    let errors: Vec<_> = errors.into_iter().collect();
     let (commits, spare) = match health.quorum {
         Quorum::Kept { spare } => (Some(true), spare),
         Quorum::Lost => (Some(false), 0),
@@ -71,7 +71,11 @@ fn for_store(health: &StoreHealth) -> Option<Finding> {
             0,
         ),
     };
-    let voters = BTreeSet::from_iter(voters.map(|member| &member.id)).len();
+    let voters = voters
+        .map(|member| &member.id)
+        .into_iter()
+        .collect::<BTreeSet<_>>()
+        .len();
     let full = health.members.iter().filter(|member| member.full);
     plane::store(&plane::Store {
         full: full.map(|member| member.name.clone()).collect(),
@@ -184,7 +188,9 @@ fn absent_api_servers(state: &State, health: &StoreHealth) -> Option<Vec<Finding
         .subsets()
         .iter()
         .flat_map(|subset| subset.addresses());
-    let live = Vec::from_iter(live.filter_map(|address| address.ip().parse::<IpAddr>().ok()));
+    let live: Vec<_> = live
+        .filter_map(|address| address.ip().parse::<IpAddr>().ok())
+        .collect();
     let absent = health.machines.iter().filter_map(|machine| {
         let address = machine.api.as_deref()?;
         let ip = host(address).parse::<IpAddr>().ok()?;

@@ -121,12 +121,12 @@ impl<'a> Survey<'a> {
                     resource: Arc::clone(resource),
                 };
                 let entries = self.list(&cached, namespace).await;
-                let all = Vec::from_iter(
-                    entries
-                        .iter()
-                        .filter(|entry| !self.is_quiet(&cached, entry))
-                        .map(|entry| kind.named(&entry.namespace, &entry.name)),
-                );
+                let all: Vec<_> = entries
+                    .iter()
+                    .filter(|entry| !self.is_quiet(&cached, entry))
+                    .map(|entry| kind.named(&entry.namespace, &entry.name))
+                    .into_iter()
+                    .collect();
                 return self.follow(all, false).await;
             }
         };
@@ -258,7 +258,7 @@ impl<'a> Survey<'a> {
 
     /// Examines these objects and all that they lead to.
     async fn follow(&mut self, mut queue: Vec<Reference>, mut is_subject: bool) -> Option<()> {
-        let mut seen = BTreeSet::from_iter(queue.iter().cloned());
+        let mut seen: BTreeSet<_> = queue.iter().cloned().into_iter().collect();
         let mut is_complete = true;
         while let Some(next) = queue.pop() {
             self.throttle().await?;

@@ -61,7 +61,12 @@ impl Health {
 fn flags(config: &ApiServerConfig) -> BTreeMap<&'static str, String> {
     let limits = &config.limits;
     let ports = &config.node_ports;
-    let ranges = Vec::from_iter(config.service_networks().iter().map(ToString::to_string));
+    let ranges: Vec<_> = config
+        .service_networks()
+        .iter()
+        .map(ToString::to_string)
+        .into_iter()
+        .collect();
     BTreeMap::from([
         ("advertise-address", config.advertise_address.clone()),
         ("etcd-servers", config.store.endpoints.join(",")),

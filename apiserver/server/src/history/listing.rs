@@ -89,7 +89,7 @@ async fn list_changes(
         .await?;
     let mut bytes = 0;
     while !found.is_empty() && bytes < PAGE_BYTES {
-        let step = Vec::from_iter(found.drain(..found.len().min(STEP)));
+        let step: Vec<_> = found.drain(..found.len().min(STEP)).collect();
         listing.before = step.last().map(|last| last.write.record.revision);
         let mut entries = describe(state, history, &reader, step).await?;
         entries.retain(|entry| selection.derived || !entry.derived);
@@ -181,7 +181,7 @@ async fn readable(state: &State, user: &UserInfo, written: Scopes) -> Result<Rea
 }
 
 async fn forbidden(state: &State, user: &UserInfo, selection: &Selection) -> Result<Vec<String>, ApiError> {
-    let resources = Vec::from_iter(state.registry().stored().cloned());
+    let resources: Vec<_> = state.registry().stored().cloned().into_iter().collect();
     let mut names = BTreeSet::new();
     for resource in resources {
         let directory = resource.key_prefix("");
@@ -214,7 +214,11 @@ async fn describe(
             .map(|found| still_stored(state, found, reader.end.revision)),
     )
     .await?;
-    let subjects = Vec::from_iter(found.iter().map(|found| subject_of(state, found)));
+    let subjects: Vec<_> = found
+        .iter()
+        .map(|found| subject_of(state, found))
+        .into_iter()
+        .collect();
     let reader = Arc::clone(reader);
     let compare = move || {
         let writes = found

@@ -72,7 +72,7 @@ fn the_first_write_after_a_revision_is_found_across_segments() {
     }
     let (writes, next) = reader.writes_to(PODS, "0", 50, 2).expect("found");
     let revisions = writes.iter().chain(&next).map(|write| write.record.revision);
-    assert_eq!(Vec::from_iter(revisions), [45, 48, 51]);
+    assert_eq!(revisions.into_iter().collect::<Vec<_>>(), [45, 48, 51]);
 }
 
 #[test]

@@ -97,12 +97,12 @@ mod tests {
         let attempts = Attempts::default();
         let account = |namespace| SERVICE_ACCOUNT.named(namespace, "app");
         let counts = |namespace| {
-            Vec::from_iter(
-                attempts
-                    .failures(Attempt::Request, &account(namespace))
-                    .iter()
-                    .map(|one| one.count),
-            )
+            attempts
+                .failures(Attempt::Request, &account(namespace))
+                .iter()
+                .map(|one| one.count)
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         for what in ["list", "list", "get"] {
             attempts.failed(Attempt::Request, account("quiet"), what, "");

@@ -94,7 +94,7 @@ impl EncryptionProviders {
             .0
             .iter()
             .map(|rule| (&rule.resources, rule.writing.is_some()));
-        format!("{:?}", Vec::from_iter(rules))
+        format!("{:?}", rules.into_iter().collect::<Vec<_>>())
     }
 
     /// Returns the keys of all rules. A value names its key, so its resource needn't be known to decrypt it.

@@ -191,7 +191,12 @@ fn a_member_without_room_is_full_and_still_counts_for_the_quorum() {
     }
     let health = evaluate(&observation);
     assert_eq!(
-        Vec::from_iter(health.members.iter().map(|member| member.full)),
+        health
+            .members
+            .iter()
+            .map(|member| member.full)
+            .into_iter()
+            .collect::<Vec<_>>(),
         [true, false, false]
     );
     assert_eq!(health.quorum, Quorum::Kept { spare: 1 });
@@ -207,7 +212,12 @@ fn only_the_members_whose_disks_have_stopped_the_store_are_full() {
         }
         let health = evaluate(&observation);
         assert_eq!(
-            Vec::from_iter(health.members.iter().map(|member| member.full)),
+            health
+                .members
+                .iter()
+                .map(|member| member.full)
+                .into_iter()
+                .collect::<Vec<_>>(),
             full
         );
     }

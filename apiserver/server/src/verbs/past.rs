@@ -283,7 +283,11 @@ impl<'a> Past<'a> {
         let undone = std::mem::replace(writes, later);
         keys.start = end;
         values.retain(|key, _| !undone.contains_key(key));
-        let replacing = Vec::from_iter(undone.into_values().filter(|write| write.record.replaced != 0));
+        let replacing: Vec<_> = undone
+            .into_values()
+            .filter(|write| write.record.replaced != 0)
+            .into_iter()
+            .collect();
         let reader = Arc::clone(&self.reader);
         let load = move || {
             reader.load(replacing, |record, value| {

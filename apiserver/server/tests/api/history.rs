@@ -332,7 +332,7 @@ async fn an_earlier_secret_expires_with_its_encryption_key() {
         let keys = names
             .iter()
             .map(|name| json!({"name": name, "secret": name.repeat(32)}));
-        let providers = json!([{"aesgcm": {"keys": Vec::from_iter(keys)}}]);
+        let providers = json!([{"aesgcm": {"keys": keys.into_iter().collect::<Vec<_>>()}}]);
         let configuration = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
             "resources": [{"resources": ["secrets"], "providers": providers}]});
         EncryptionProviders::parse(&configuration.to_string()).expect("valid")

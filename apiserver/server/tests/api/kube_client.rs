@@ -89,7 +89,7 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
     let slice = |hosts: std::ops::Range<u32>| {
         let endpoint =
             |host| json!({"addresses": [format!("10.0.0.{host}")], "nodeName": format!("node-{host}")});
-        json!({"metadata": {"name": "a"}, "addressType": "IPv4", "endpoints": Vec::from_iter(hosts.map(endpoint))})
+        json!({"metadata": {"name": "a"}, "addressType": "IPv4", "endpoints": hosts.map(endpoint).into_iter().collect::<Vec<_>>()})
     };
     let cluster = Cluster::start().await;
     cluster.client().create(SLICES, slice(1..50)).await;
@@ -126,7 +126,7 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
     let mut headers = vec![("trireme-omit", "managedFields")];
     let since = &first["metadata"]["resourceVersion"];
     let whole = events(&cluster, SLICES, since, &headers).await;
-    let types = Vec::from_iter(whole.iter().map(|event| &event["type"]));
+    let types: Vec<_> = whole.iter().map(|event| &event["type"]).into_iter().collect();
     assert_eq!(types, ["MODIFIED"; 2], "{whole:?}");
     let (_, _, list) = cluster
         .client()
@@ -252,7 +252,7 @@ async fn a_header_narrows_lists_and_watches_to_some_namespaces() {
     let headers = [("trireme-namespaces", "default,kube-public-2,kube-system")];
     let sent = events(&cluster, ALL, &first["metadata"]["resourceVersion"], &headers).await;
     let sent = sent.iter().map(|event| &event["object"]["metadata"]["namespace"]);
-    assert_eq!(Vec::from_iter(sent), ["default", "kube-system"]);
+    assert_eq!(sent.into_iter().collect::<Vec<_>>(), ["default", "kube-system"]);
 
     let path = format!("{ALL}?fieldSelector=metadata.namespace!%3Ddefault");
     let (_, _, list) = cluster
@@ -262,5 +262,5 @@ async fn a_header_narrows_lists_and_watches_to_some_namespaces() {
     let list: Value = serde_json::from_slice(&list).expect("a list");
     let items = list["items"].as_array().expect("items");
     let listed = items.iter().map(|item| &item["metadata"]["namespace"]);
-    assert_eq!(Vec::from_iter(listed), ["kube-system"]);
+    assert_eq!(listed.into_iter().collect::<Vec<_>>(), ["kube-system"]);
 }

@@ -15,7 +15,7 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
     let client = cluster.client();
     let pod = |name: &str, image: &str, count: usize| {
         let containers = (0..count).map(|n| json!({"name": format!("c{n}"), "image": image}));
-        json!({"metadata": {"name": name}, "spec": {"containers": Vec::from_iter(containers)}})
+        json!({"metadata": {"name": name}, "spec": {"containers": containers.into_iter().collect::<Vec<_>>()}})
     };
     client.create(PODS, pod("older", FOREIGN, 1)).await;
     for document in OBJECTS.split("\n---\n") {

@@ -76,7 +76,10 @@ async fn a_deleted_service_releases_only_its_own_reservations() {
                 .expect("written");
         }
         let endpoints = "/api/v1/namespaces/default/endpoints";
-        let finalizers = Vec::from_iter((owner == "second").then_some("example.com/held"));
+        let finalizers: Vec<_> = (owner == "second")
+            .then_some("example.com/held")
+            .into_iter()
+            .collect();
         let metadata = json!({"name": "first", "finalizers": finalizers});
         client.create(endpoints, json!({"metadata": metadata})).await;
         let path = format!("{services}/first");

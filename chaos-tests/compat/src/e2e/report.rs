@@ -47,7 +47,7 @@ impl Spec {
             .unwrap_or_default()
             .join(" ");
         let message = self.failure.as_ref().map_or("", |failure| &failure.message);
-        let message = Vec::from_iter(message.split_whitespace()).join(" ");
+        let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
         format!(
             "{}: {containers} {}: {message:.300}",
             self.state, self.leaf_node_text
@@ -167,7 +167,7 @@ mod tests {
         });
         let report = json!([{
             "PreRunStats": {"SpecsThatWillRun": 2}, "RunTime": 90_000_000_000_u64,
-            "SpecialSuiteFailureReasons": reason.map(|reason| [reason]), "SpecReports": Vec::from_iter(specs),
+            "SpecialSuiteFailureReasons": reason.map(|reason| [reason]), "SpecReports": specs.into_iter().collect::<Vec<_>>(),
         }]);
         Outcome::parse(report.to_string().as_bytes(), ginkgo_succeeded).unwrap()
     }

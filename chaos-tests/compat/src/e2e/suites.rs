@@ -162,11 +162,12 @@ impl Suite {
             Self::SlowAndStorage => SLOW_AND_STORAGE,
             Self::CsiMock => CSI_MOCK,
         };
-        let selected = Vec::from_iter(
-            all.iter()
-                .filter(|part| name.is_none_or(|name| name == part.name)),
-        );
-        let names = Vec::from_iter(all.iter().map(|part| part.name));
+        let selected: Vec<_> = all
+            .iter()
+            .filter(|part| name.is_none_or(|name| name == part.name))
+            .into_iter()
+            .collect();
+        let names: Vec<_> = all.iter().map(|part| part.name).into_iter().collect();
         ensure!(
             !selected.is_empty(),
             "no such part; this suite has {}",

@@ -80,8 +80,8 @@ pub fn from_requests(requests: &[Request]) -> Figures {
         let failed = requests
             .iter()
             .filter(|request| request.series == series && request.outcome.is_err());
-        let times = Vec::from_iter(failed.map(|request| request.at));
-        let seconds = BTreeSet::from_iter(times.iter().map(Duration::as_secs));
+        let times: Vec<_> = failed.map(|request| request.at).into_iter().collect();
+        let seconds: BTreeSet<_> = times.iter().map(Duration::as_secs).into_iter().collect();
         let last = times.last().map_or(0.0, Duration::as_secs_f64);
         for (name, value) in [
             ("failed", times.len() as f64),
@@ -101,7 +101,11 @@ pub fn from_requests(requests: &[Request]) -> Figures {
 /// Counts the replicas that didn't respond to some client for [`UNUSED`], whatever the API says of them.
 fn lost_endpoints(requests: &[Request], end: Duration) -> usize {
     const REPLICAS: usize = 6;
-    let machines = BTreeSet::from_iter(requests.iter().map(|request| request.machine));
+    let machines: BTreeSet<_> = requests
+        .iter()
+        .map(|request| request.machine)
+        .into_iter()
+        .collect();
     // Until when each pod has served each client without a gap.
     let mut served = BTreeMap::<&str, BTreeMap<usize, Duration>>::new();
     for request in requests.iter().filter(|request| request.series.is_replicated()) {
@@ -165,17 +169,22 @@ pub mod tests {
 
     /// A minute in which six pods take turns. `fails` gets the second and the pod.
     pub fn minute(series: Series, fails: impl Fn(u64, u64) -> bool) -> Figures {
-        from_requests(&Vec::from_iter((0..480).map(|slot: u64| Request {
-            at: Duration::from_millis(125 * slot),
-            machine: 1,
-            series,
-            outcome: if fails(slot / 8, slot % 6) {
-                Err(String::new())
-            } else {
-                Ok((slot % 6).to_string())
-            },
-            delay: Duration::ZERO,
-        })))
+        from_requests(
+            &(0..480)
+                .map(|slot: u64| Request {
+                    at: Duration::from_millis(125 * slot),
+                    machine: 1,
+                    series,
+                    outcome: if fails(slot / 8, slot % 6) {
+                        Err(String::new())
+                    } else {
+                        Ok((slot % 6).to_string())
+                    },
+                    delay: Duration::ZERO,
+                })
+                .into_iter()
+                .collect::<Vec<_>>(),
+        )
     }
 
     #[test]

@@ -115,13 +115,15 @@ fn pods(objects: &[Value]) -> Vec<Pod> {
     let staying = objects
         .iter()
         .filter(|object| object["metadata"]["deletionTimestamp"].is_null());
-    Vec::from_iter(staying.filter_map(|object| {
-        Some(Pod {
-            name: object["metadata"]["name"].as_str()?.to_owned(),
-            application: object["metadata"]["labels"]["app"].as_str()?.to_owned(),
-            node: object["spec"]["nodeName"].as_str()?.to_owned(),
+    staying
+        .filter_map(|object| {
+            Some(Pod {
+                name: object["metadata"]["name"].as_str()?.to_owned(),
+                application: object["metadata"]["labels"]["app"].as_str()?.to_owned(),
+                node: object["spec"]["nodeName"].as_str()?.to_owned(),
+            })
         })
-    }))
+        .collect()
 }
 
 /// The pods to delete. Their affinities take the replacements to the right machines.

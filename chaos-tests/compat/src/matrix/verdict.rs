@@ -103,11 +103,14 @@ fn missed_goals(kind: Kind, ours: &Figures) -> Vec<String> {
         Kind::Overload => limits.push(("lost_endpoints".to_owned(), 0.0)),
         _ => {}
     }
-    Vec::from_iter(limits.iter().filter_map(|(name, limit)| match ours.get(name) {
-        Some(value) if value <= limit => None,
-        Some(value) => Some(format!("{name} is {value}, and the goal is at most {limit}")),
-        None => Some(format!("can't tell: {name} is missing")),
-    }))
+    limits
+        .iter()
+        .filter_map(|(name, limit)| match ours.get(name) {
+            Some(value) if value <= limit => None,
+            Some(value) => Some(format!("{name} is {value}, and the goal is at most {limit}")),
+            None => Some(format!("can't tell: {name} is missing")),
+        })
+        .collect()
 }
 
 #[cfg(test)]

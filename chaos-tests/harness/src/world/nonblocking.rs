@@ -48,7 +48,7 @@ impl World {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::from(self.trireme_command(&Vec::from_iter(line.split_whitespace())));
+        let mut command = Command::from(self.trireme_command(&line.split_whitespace().collect::<Vec<_>>()));
         command.kill_on_drop(true);
         command
     }

@@ -64,7 +64,12 @@ pub struct Options {
 }
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
-    let steps = Vec::from_iter(options.pods.iter().map(|pods| pods.get().div_ceil(REPLICAS)));
+    let steps: Vec<_> = options
+        .pods
+        .iter()
+        .map(|pods| pods.get().div_ceil(REPLICAS))
+        .into_iter()
+        .collect();
     ensure!(
         steps.is_sorted_by(|before, after| before < after),
         "--pods must rise"
@@ -99,11 +104,10 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     if options.informer {
         running.spawn(inform(client.connect().await?));
     }
-    let components = Vec::from_iter(
-        ["scheduler", "controllers"]
-            .iter()
-            .filter_map(|name| plane.servers.pid(name)),
-    );
+    let components: Vec<_> = ["scheduler", "controllers"]
+        .iter()
+        .filter_map(|name| plane.servers.pid(name))
+        .collect();
 
     let mut rows = Rows::new();
     let mut deployments = 0;
@@ -247,7 +251,11 @@ struct Node {
 
 /// Counts the nodes that have a taint, or have changed since the list `before`.
 fn unsettled(before: &[Node], now: &[Node]) -> usize {
-    let known = BTreeSet::from_iter(before.iter().map(|node| &node.metadata.resource_version));
+    let known: BTreeSet<_> = before
+        .iter()
+        .map(|node| &node.metadata.resource_version)
+        .into_iter()
+        .collect();
     now.iter()
         .filter(|node| !known.contains(&node.metadata.resource_version) || !node.spec["taints"][0].is_null())
         .count()

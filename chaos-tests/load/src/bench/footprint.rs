@@ -144,7 +144,7 @@ impl Usage {
 fn sample(status: &Status) -> BTreeMap<(&str, u32), Usage> {
     let mut found = BTreeMap::new();
     for component in &status.components {
-        let mut pids = Vec::from_iter(component.pid);
+        let mut pids: Vec<_> = component.pid.into_iter().collect();
         while let Some(pid) = pids.pop() {
             pids.extend(children(pid));
             found.extend(Usage::read(pid).map(|usage| ((component.name.as_str(), pid), usage)));

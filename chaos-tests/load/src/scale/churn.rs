@@ -29,7 +29,7 @@ pub struct Outcome {
 impl Churn {
     /// Lists the pods, which shouldn't count as a cost of the churn.
     pub async fn prepare(api: &Api) -> anyhow::Result<Self> {
-        let mut pods = Vec::from_iter(workload::running_pods(api).await?);
+        let mut pods: Vec<_> = workload::running_pods(api).await?.into_iter().collect();
         pods.shuffle(&mut rand::rng());
         let version = workload::version(api).await?;
         Ok(Self { pods, version })

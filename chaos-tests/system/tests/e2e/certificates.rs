@@ -47,7 +47,7 @@ pub fn a_user_of_a_local_cluster_is_revoked(world: &World) {
             "--kubeconfig /dev/null --server {server} --certificate-authority {pki}/ca.crt \
              --client-certificate crt --client-key key get --raw /api"
         );
-        let mut kubectl = world.kubectl_command(&Vec::from_iter(line.split(' ')));
+        let mut kubectl = world.kubectl_command(&line.split(' ').collect::<Vec<_>>());
         let output = kubectl.current_dir(&directory).output().expect("kubectl");
         text(&output.stdout) + &text(&output.stderr)
     };

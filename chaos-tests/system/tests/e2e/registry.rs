@@ -90,13 +90,13 @@ fn nodes_download_each_blob_once(world: &World, registry: &Running, directory: &
     let pull = |tag: &str, layers: &[Value], nodes: &[u8]| {
         store_image(directory, tag, layers);
         let image = format!("registry.example/shared:{tag}");
-        let pods = Vec::from_iter(nodes.iter().map(|node| {
+        let pods: Vec<_> = nodes.iter().map(|node| {
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("{tag}-{node}")}, "spec": {
                 "nodeName": format!("{}-{node}", world.profile),
                 "restartPolicy": "Never",
                 "containers": [{"name": "c", "image": image, "command": ["/absent"]}],
             }})
-        }));
+        }).into_iter().collect();
         let file = directory.join("pods.json");
         let list = json!({"apiVersion": "v1", "kind": "List", "items": pods});
         std::fs::write(&file, list.to_string()).expect("written");
@@ -124,7 +124,7 @@ fn nodes_download_each_blob_once(world: &World, registry: &Running, directory: &
 
 /// Writes the image `shared:TAG` into the registry's storage.
 fn store_image(directory: &Path, tag: &str, layers: &[Value]) {
-    let diff_ids = Vec::from_iter(layers.iter().map(|layer| &layer["digest"]));
+    let diff_ids: Vec<_> = layers.iter().map(|layer| &layer["digest"]).into_iter().collect();
     let architecture = if cfg!(target_arch = "aarch64") {
         "arm64"
     } else {

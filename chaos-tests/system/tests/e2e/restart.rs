@@ -85,7 +85,10 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
 /// A power cut does this to files that weren't synced.
 fn empty_the_cni_results(world: &World) {
     let root = format!("/var/lib/trireme/{0}/nodes/{0}-1/root", world.profile);
-    let results = Vec::from_iter(std::fs::read_dir(root + "/var/lib/cni/results").expect("a directory"));
+    let results: Vec<_> = std::fs::read_dir(root + "/var/lib/cni/results")
+        .expect("a directory")
+        .into_iter()
+        .collect();
     assert!(!results.is_empty());
     for result in results {
         std::fs::write(result.expect("a file").path(), "").expect("written");

@@ -19,8 +19,8 @@ const OAR: &str =
     "---\n{apiVersion: undo.example.com/v1, kind: Oar, metadata: {name: left}, spec: {length: 4}}";
 
 fn an_impersonated_leak_is_attributed_and_erased(world: &World) {
-    let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
-    let trireme = |line: &str| world.trireme(&Vec::from_iter(line.split(' ')));
+    let kubectl = |line: &str| world.kubectl(&line.split(' ').collect::<Vec<_>>());
+    let trireme = |line: &str| world.trireme(&line.split(' ').collect::<Vec<_>>());
     kubectl("create configmap leak -n kube-public --from-literal=p=swordfish");
     kubectl(
         r#"patch configmap leak -n kube-public -p {"data":{"p":"none"}} --as=alice --as-group=system:masters"#,
@@ -52,8 +52,8 @@ fn an_impersonated_leak_is_attributed_and_erased(world: &World) {
 }
 
 pub fn a_deleted_namespace_serves_again(world: &World) {
-    let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
-    let trireme = |line: &str| world.trireme(&Vec::from_iter(line.split(' ')));
+    let kubectl = |line: &str| world.kubectl(&line.split(' ').collect::<Vec<_>>());
+    let trireme = |line: &str| world.trireme(&line.split(' ').collect::<Vec<_>>());
     let serves = || {
         let url = trireme("service web -n undo --url").trim().to_owned();
         assert!(wait(|| get(&url).is_ok()), "{url}: {:?}", get(&url));
@@ -159,7 +159,7 @@ spec:
 ";
 
 pub fn a_database_keeps_its_files_through_each_mistake(world: &World) {
-    let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
+    let kubectl = |line: &str| world.kubectl(&line.split(' ').collect::<Vec<_>>());
     let undo = |what: &str, code: i32, expected: &str| {
         let mut command = world.trireme_command(&["undo", what, "-n", "undo-data", "--yes"]);
         let output = command.output().expect("trireme");

@@ -42,7 +42,7 @@ pub fn explains_broken_workloads(world: &World) {
     says(world, "status", 0, &["Healthy", "Deployment shop/reports"]);
 
     // The context decides on the user and the namespace, although the administrator's keys are at hand.
-    let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
+    let kubectl = |line: &str| world.kubectl(&line.split(' ').collect::<Vec<_>>());
     kubectl("-n shop create rolebinding tenant --clusterrole=view --serviceaccount=shop:default");
     let token = kubectl("-n shop create token default");
     kubectl(&format!("config set-credentials tenant --token={}", token.trim()));

@@ -79,7 +79,7 @@ fn a_load_balancer_has_an_address(world: &World) {
 
 /// The Service `second` has port 80 of the only node.
 fn no_service_takes_a_port_from_its_owner(world: &World) {
-    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     world.kubectl(&words("create namespace other"));
     world.kubectl(&words("-n other create service loadbalancer tls --tcp=443"));
     let ask = words("-n other get service tls -o jsonpath={.status.loadBalancer.ingress[*].ip}");

@@ -201,7 +201,7 @@ fn ipv6_is_refused(machine: &Machine, token: &str) {
             let refusal = machine.refuses(&format!("{command}{flags}"));
             assert!(refusal.contains(reason), "{command}: {refusal}");
         }
-        let report = doctor(machine, &Vec::from_iter(flags.split_whitespace()), 4);
+        let report = doctor(machine, &flags.split_whitespace().collect::<Vec<_>>(), 4);
         assert!(report.to_string().contains(reason), "{report}");
         assert_eq!(traces(machine), before);
     };

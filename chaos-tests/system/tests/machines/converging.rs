@@ -105,7 +105,9 @@ fn machines_follow_the_loaded_images_and_the_release() {
 
 fn harmful_settings_reach_no_second_node(server: &Machine, nodes: [&Machine; 2]) {
     let edit = r#"--kubeconfig /etc/trireme/admin.conf -n kube-system patch configmap trireme-nodes -p {"data":{"release":"1"}}"#;
-    let said = server.output("kubectl", &Vec::from_iter(edit.split(' '))).stderr;
+    let said = server
+        .output("kubectl", &edit.split(' ').collect::<Vec<_>>())
+        .stderr;
     assert!(
         String::from_utf8_lossy(&said).contains("only the cluster's servers"),
         "{said:?}"

@@ -89,7 +89,7 @@ impl ControlPlane {
         let log = self.machine.path("/var/log/interrupted");
         let mut command = self
             .machine
-            .command(paths::trireme(), &Vec::from_iter(line.split(' ')));
+            .command(paths::trireme(), &line.split(' ').collect::<Vec<_>>());
         let file = std::fs::File::create(&log).expect("a log");
         let mut child = command
             .stderr(file.try_clone().expect("a log"))

@@ -55,7 +55,7 @@ impl Cluster {
         let commands = commands
             .iter()
             .filter_map(|typed| Some((typed.machine.as_ref()?, typed.command.strip_prefix("sudo ")?)));
-        let commands = Vec::from_iter(commands);
+        let commands: Vec<_> = commands.into_iter().collect();
         assert!(!commands.is_empty(), "no commands below {heading:?}");
         for (machine, command) in commands {
             self.types(machine, command);

@@ -165,7 +165,7 @@ fn is_accepted(client: &Machine, kubeconfig: &str, server: &Machine) -> bool {
         server.address
     );
     client
-        .output("kubectl", &Vec::from_iter(line.split(' ')))
+        .output("kubectl", &line.split(' ').collect::<Vec<_>>())
         .status
         .success()
 }

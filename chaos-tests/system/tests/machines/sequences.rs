@@ -35,21 +35,20 @@ mod long {
 }
 
 fn run_all(default: impl IntoIterator<Item = u64>) {
-    let seeds = chosen_seeds().unwrap_or_else(|| Vec::from_iter(default));
+    let seeds = chosen_seeds().unwrap_or_else(|| default.into_iter().collect::<Vec<_>>());
     assert!(!seeds.is_empty(), "TRIREME_SEEDS has no seed");
     let next = AtomicUsize::new(0);
     let work = || {
         let own = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)));
-        Vec::from_iter(own.filter_map(|seed| failure_of(*seed)))
+        own.filter_map(|seed| failure_of(*seed)).collect::<Vec<_>>()
     };
     let jobs = thread::available_parallelism().expect("processors").get() * SEQUENCES_PER_CORE;
     let failures = thread::scope(|scope| {
-        let workers = Vec::from_iter((0..jobs).map(|_| scope.spawn(work)));
-        Vec::from_iter(
-            workers
-                .into_iter()
-                .flat_map(|worker| worker.join().expect("no panic")),
-        )
+        let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).into_iter().collect();
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("no panic"))
+            .collect::<Vec<_>>()
     });
     println!(
         "{} of {} sequences passed",

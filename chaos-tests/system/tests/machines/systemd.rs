@@ -170,7 +170,7 @@ fn has_the_proxy_but_tells_nobody(machine: &Machine, said: &str) {
         let variables = machine.sh(&format!("xargs -0 -n1 < /proc/{pid}/environ"));
         let value = |name: &str| variables.lines().find_map(|line| line.strip_prefix(name));
         assert_eq!(value("HTTPS_PROXY="), Some(PROXY));
-        let direct = Vec::from_iter(value("NO_PROXY=").expect("set").split(','));
+        let direct: Vec<_> = value("NO_PROXY=").expect("set").split(',').collect();
         for entry in [
             ".example.com",
             machine.address.as_str(),

@@ -28,7 +28,10 @@ fn servers(lan: &Lan, count: u8) -> Vec<Machine> {
 }
 
 fn store_machines(lan: &Lan, first: &Machine, count: u8) -> Vec<Machine> {
-    let mut machines = Vec::from_iter((1..=count).map(|number| lan.machine(10 + number)));
+    let mut machines: Vec<_> = (1..=count)
+        .map(|number| lan.machine(10 + number))
+        .into_iter()
+        .collect();
     for machine in &mut machines {
         join(first, machine, "store");
     }

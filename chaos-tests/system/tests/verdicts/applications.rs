@@ -337,7 +337,10 @@ fn a_partition_between_groups_parts_only_those() {
     let scenario = case.0.file("groups.yaml", &scenario);
     assert_eq!(case.run(&["--scenario", &scenario.to_string_lossy()]).0, Some(0));
     let files = std::fs::read_dir(case.shared()).unwrap();
-    let mut missed = Vec::from_iter(files.map(|file| file.unwrap().file_name().into_string().unwrap()));
+    let mut missed: Vec<_> = files
+        .map(|file| file.unwrap().file_name().into_string().unwrap())
+        .into_iter()
+        .collect();
     missed.retain(|name| name.starts_with("missed-"));
     missed.sort();
     assert_eq!(missed, ["missed-app-0-2", "missed-app-2-0"]);

@@ -73,7 +73,7 @@ impl Case {
         let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "app", "labels": labels}, "spec": {
             "replicas": application.replicas, "serviceName": "peers", "podManagementPolicy": "Parallel",
             "selector": {"matchLabels": labels},
-            "volumeClaimTemplates": Vec::from_iter(application.has_volume.then_some(claim)),
+            "volumeClaimTemplates": application.has_volume.then_some(claim).into_iter().collect::<Vec<_>>(),
             "template": {"metadata": {"labels": labels}, "spec": {
                 "terminationGracePeriodSeconds": 3, "topologySpreadConstraints": [spread],
                 "volumes": [{"name": "www", "emptyDir": {}}, {"name": "shared", "hostPath": {"path": self.shared()}}],

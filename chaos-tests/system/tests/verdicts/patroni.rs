@@ -57,7 +57,7 @@ fn patroni_loses_writes_unless_its_replication_is_synchronous() {
 
     let patronictl = |words: &str| {
         let command = ["exec", "db-0", "--", "patronictl", "-c", "/config/patroni.yaml"];
-        world.kubectl(&Vec::from_iter(command.into_iter().chain(words.split(' '))))
+        world.kubectl(&command.into_iter().chain(words.split(' ')).collect::<Vec<_>>())
     };
     patronictl("edit-config --force --set synchronous_mode=true --set synchronous_mode_strict=true");
     assert!(wait(|| patronictl("list").contains("Sync Standby")));

@@ -88,7 +88,7 @@ impl Director {
     pub fn begin_step(&mut self, revision: u64, now: Duration) -> Vec<Reaction> {
         (self.revision, self.stored) = (revision, 0);
         self.trace.steps += 1;
-        let watched = Vec::from_iter(self.watches().map(|(_, resource)| resource));
+        let watched: Vec<_> = self.watches().map(|(_, resource)| resource).into_iter().collect();
         self.trace.watched.extend(watched);
         let mut reactions = Vec::new();
         for index in 0..self.faults.len() {
@@ -251,9 +251,11 @@ impl Director {
 
     pub fn notice(&mut self, key: Key, event: Event, now: Duration) -> Vec<Reaction> {
         match event {
-            Event::Arrived(request) => return Vec::from_iter(self.arrived(key, *request, now)),
+            Event::Arrived(request) => {
+                return self.arrived(key, *request, now).into_iter().collect::<Vec<_>>();
+            }
             Event::Handled { status, created } => {
-                return Vec::from_iter(self.handled(key, status, created, now));
+                return self.handled(key, status, created, now).into_iter().collect();
             }
             Event::Withheld => {
                 let fault = self.open.get(&key).and_then(|open| self.active_on(&open.request));

@@ -66,7 +66,12 @@ impl Expectation {
             .state
             .passing
             .retain(|name| first.passing.contains(name));
-        for name in BTreeSet::from_iter(first.objects.keys().chain(second.objects.keys())) {
+        for name in first
+            .objects
+            .keys()
+            .chain(second.objects.keys())
+            .collect::<BTreeSet<_>>()
+        {
             let [these, those] = [first, second].map(|state| state.named(name));
             if these.is_empty() || those.is_empty() {
                 expectation.unnamed.insert(name.0.clone());
@@ -120,7 +125,12 @@ impl Expectation {
 
     fn find_copies(&self, first: &State) -> Vec<(Field, Field)> {
         let is_written = |(name, _): &&Field| self.state.named(name).iter().any(|object| object.is_written);
-        let fields = Vec::from_iter(self.random.difference(&self.optional).filter(is_written));
+        let fields: Vec<_> = self
+            .random
+            .difference(&self.optional)
+            .filter(is_written)
+            .into_iter()
+            .collect();
         let is_copy = |source: &Field, copy: &Field| {
             let states = [first, &self.state];
             states
@@ -185,7 +195,7 @@ impl Expectation {
                 differences.push(Difference::new(&(resource.clone(), "*".to_owned()), "", counts));
             }
         }
-        let names = BTreeSet::from_iter(self.state.objects.keys().chain(found.objects.keys()));
+        let names: BTreeSet<_> = self.state.objects.keys().chain(found.objects.keys()).collect();
         for name in names.into_iter().filter(|name| !is_unnamed(name)) {
             differences.extend(self.differences_of(name, found, leniency));
         }
@@ -313,7 +323,12 @@ fn is_of_contents(path: &str) -> bool {
 
 /// The paths at which two objects differ.
 fn differing<'a>(this: &'a Object, that: &'a Object) -> impl Iterator<Item = &'a String> {
-    let paths = BTreeSet::from_iter(this.fields.keys().chain(that.fields.keys())).into_iter();
+    let paths = this
+        .fields
+        .keys()
+        .chain(that.fields.keys())
+        .collect::<BTreeSet<_>>()
+        .into_iter();
     paths.filter(|path| this.fields.get(*path) != that.fields.get(*path))
 }
 
@@ -324,7 +339,7 @@ fn paired<'a>(
     distance: impl Fn(&Object, &Object) -> usize,
 ) -> Vec<(&'a Object, &'a Object)> {
     let indexes = (0..these.len()).flat_map(|this| (0..those.len()).map(move |that| (this, that)));
-    let mut candidates = Vec::from_iter(indexes);
+    let mut candidates: Vec<_> = indexes.into_iter().collect();
     candidates.sort_by_cached_key(|(this, that)| distance(&these[*this], &those[*that]));
     let mut taken = [BTreeSet::new(), BTreeSet::new()];
     let mut pairs = Vec::new();

@@ -122,7 +122,11 @@ impl History {
 
     /// Takes all present objects of a resource.
     pub fn list(&mut self, resource: &str, objects: Vec<Value>) {
-        let listed = BTreeSet::from_iter(objects.iter().map(|object| ObjectId::new(resource, object)));
+        let listed: BTreeSet<_> = objects
+            .iter()
+            .map(|object| ObjectId::new(resource, object))
+            .into_iter()
+            .collect();
         for (id, life) in &mut self.objects {
             if id.resource == resource && life.exists && !listed.contains(id) {
                 life.exists = false;
@@ -221,17 +225,26 @@ impl History {
     /// Returns the `written` objects, those in the trial's namespaces, and all that these own.
     pub(super) fn for_trial(&self, written: &BTreeSet<ObjectId>) -> Vec<(&ObjectId, &Life)> {
         let is_made = |id: &&ObjectId| id.resource == "namespaces";
-        let mut namespaces = Vec::from_iter(written.iter().filter(is_made).map(|id| &id.name));
+        let mut namespaces: Vec<_> = written
+            .iter()
+            .filter(is_made)
+            .map(|id| &id.name)
+            .into_iter()
+            .collect();
         namespaces.push(&self.namespace);
         let (mut found, mut others): (Vec<_>, Vec<_>) = self
             .objects
             .iter()
             .partition(|(id, _)| written.contains(id) || namespaces.contains(&&id.namespace));
         loop {
-            let uids = BTreeSet::from_iter(found.iter().map(|(_, life)| uid(&life.last)));
+            let uids: BTreeSet<_> = found
+                .iter()
+                .map(|(_, life)| uid(&life.last))
+                .into_iter()
+                .collect();
             let is_owned =
                 |(_, life): &mut (&ObjectId, &Life)| owners(&life.last).any(|owner| uids.contains(owner));
-            let owned = Vec::from_iter(others.extract_if(.., is_owned));
+            let owned: Vec<_> = others.extract_if(.., is_owned).into_iter().collect();
             if owned.is_empty() {
                 break;
             }
@@ -291,7 +304,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn object(namespace: &str, name: &str, owner: Option<&str>) -> Value {
-        let owners = Vec::from_iter(owner.map(|uid| json!({"uid": uid})));
+        let owners: Vec<_> = owner.map(|uid| json!({"uid": uid})).into_iter().collect();
         json!({"metadata": {"namespace": namespace, "name": name, "uid": name, "ownerReferences": owners}})
     }
 
@@ -311,7 +324,11 @@ mod tests {
         history.put("deployments.apps", object("ns", "web", None));
         let found = history.for_trial(&BTreeSet::new());
         assert_eq!(
-            Vec::from_iter(found.iter().map(|(id, _)| &*id.name)),
+            found
+                .iter()
+                .map(|(id, _)| &*id.name)
+                .into_iter()
+                .collect::<Vec<_>>(),
             ["web", "grandchild"]
         );
     }
@@ -324,7 +341,7 @@ mod tests {
         history.put("pods", pod.clone());
         history.delete("pods", &pod);
         history.mark();
-        assert_eq!(Vec::from_iter(history.hashes()), ["66b685886d"]);
+        assert_eq!(history.hashes().into_iter().collect::<Vec<_>>(), ["66b685886d"]);
         history.begin_trial("next");
         assert_eq!(history.hashes().count(), 0);
     }

@@ -59,19 +59,22 @@ impl Trials {
                 places.entry(fault.step).or_default().push(fault);
             }
         }
-        let mut first_round = Vec::from_iter(groups.into_values());
+        let mut first_round: Vec<_> = groups.into_values().collect();
         // Most clients treat all errors alike, so the other two get one trial each.
         for error in [RequestError::Unavailable, RequestError::Reset] {
             let step_faults = |places: &Vec<ApiFault>| {
                 let failing = places.iter().filter(|fault| fault.kind.fails_requests());
-                let mut failing = Vec::from_iter(failing.map(|fault| ApiFault {
-                    error,
-                    ..fault.clone()
-                }));
+                let mut failing: Vec<_> = failing
+                    .map(|fault| ApiFault {
+                        error,
+                        ..fault.clone()
+                    })
+                    .into_iter()
+                    .collect();
                 failing.sort_by_cached_key(|_| random.u64());
                 failing.into_iter().take(MAX_WRITES / 2)
             };
-            let trial = Vec::from_iter(places.values().flat_map(step_faults));
+            let trial: Vec<_> = places.values().flat_map(step_faults).collect();
             first_round.extend((!trial.is_empty()).then_some(trial));
         }
         if kinds.contains(&ApiKind::Kill) && kinds.contains(&ApiKind::FailedRead) {
@@ -136,7 +139,7 @@ fn backoffs(kind: ApiKind) -> u8 {
 fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
     let operator_entries = || reference.entries.iter().filter(|entry| entry.is_of_operator);
     let writes = operator_entries().filter(|entry| entry.step > 0 && entry.is_stored_write());
-    let steps = BTreeSet::from_iter(writes.map(|entry| entry.step));
+    let steps: BTreeSet<_> = writes.map(|entry| entry.step).into_iter().collect();
     let trial = |(resource, name): (String, Option<String>)| {
         let faults = [
             (ApiKind::Kill, ApiTarget::Write(1)),
@@ -151,10 +154,12 @@ fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
                 error: RequestError::default(),
             })
         };
-        Vec::from_iter(steps.iter().flat_map(step_faults))
+        steps.iter().flat_map(step_faults).collect::<Vec<_>>()
     };
     let at_start = operator_entries().filter(|entry| entry.step == 0);
-    let (caches, others): (Vec<_>, Vec<_>) = BTreeSet::from_iter(at_start.filter_map(read_of))
+    let (caches, others): (Vec<_>, Vec<_>) = at_start
+        .filter_map(read_of)
+        .collect::<BTreeSet<_>>()
         .into_iter()
         .partition(|(resource, name)| name.is_none() && reference.watched.contains(resource));
     let reads = caches.into_iter().chain(others.into_iter().take(MAX_WRITES));
@@ -190,7 +195,10 @@ fn overtakings(reference: &Trace, step: usize, writes: usize) -> Vec<ApiTarget> 
 
 fn places(reference: &Trace) -> Vec<ApiFault> {
     let stored = || reference.entries.iter().filter(|entry| entry.is_stored_write());
-    let changed = BTreeSet::from_iter(stored().map(|entry| (resource_of(&entry.request), entry.step)));
+    let changed: BTreeSet<_> = stored()
+        .map(|entry| (resource_of(&entry.request), entry.step))
+        .into_iter()
+        .collect();
     let mut places = Vec::new();
     for step in 1..=reference.steps {
         let mut add = |kinds: &[ApiKind], target: ApiTarget| {
@@ -203,7 +211,7 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
             }));
         };
         let writes = stored().filter(|entry| entry.step == step && entry.is_of_operator);
-        let writes = Vec::from_iter(writes);
+        let writes: Vec<_> = writes.into_iter().collect();
         add(&[ApiKind::Downtime], ApiTarget::Operator);
         for target in overtakings(reference, step, writes.len()) {
             add(&[ApiKind::EarlyStep], target);
@@ -299,14 +307,19 @@ mod tests {
     #[test]
     fn the_first_round_has_each_kind_alone_in_every_place_that_it_can_hit() {
         let mut trials = Trials::new(7, &ApiKind::all()[..8], &reference());
-        let mut round = Vec::from_iter(
-            trials
-                .by_ref()
-                .take(8)
-                .map(|trial| (trial[0].kind.to_string(), trial.len())),
-        );
+        let mut round: Vec<_> = trials
+            .by_ref()
+            .take(8)
+            .map(|trial| (trial[0].kind.to_string(), trial.len()))
+            .into_iter()
+            .collect();
         round.sort();
-        let shown = Vec::from_iter(round.iter().map(|(kind, count)| format!("{kind} {count}"))).join(", ");
+        let shown = round
+            .iter()
+            .map(|(kind, count)| format!("{kind} {count}"))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         assert_eq!(
             shown,
             "conflict 1, ended-watch 1, expired-watch 1, kill 3, late-watch 1, lost-response 3, stale-watch 1, throttle 3"
@@ -319,10 +332,13 @@ mod tests {
         let mut reference = reference();
         reference.watched.insert("secrets".to_owned());
         let trials = Trials::new(7, &[ApiKind::ExpiredWatch], &reference).take(2);
-        let mut targets = Vec::from_iter(trials.map(|trial| {
-            assert!(trial.iter().all(|fault| fault.target == trial[0].target));
-            (trial.len(), trial[0].target.clone())
-        }));
+        let mut targets: Vec<_> = trials
+            .map(|trial| {
+                assert!(trial.iter().all(|fault| fault.target == trial[0].target));
+                (trial.len(), trial[0].target.clone())
+            })
+            .into_iter()
+            .collect();
         targets.sort_by_key(|(count, _)| *count);
         let watches = |resource: &str| ApiTarget::Watches(resource.to_owned());
         assert_eq!(targets, [(1, watches("boats")), (2, watches("secrets"))]);
@@ -331,8 +347,15 @@ mod tests {
     #[test]
     fn each_failed_write_is_once_alone_in_its_step() {
         let trials = Trials::new(7, &[ApiKind::FailedWrite], &reference()).take(4);
-        let shown = trials.map(|trial| Vec::from_iter(trial.iter().map(ToString::to_string)).join(", "));
-        let shown = Vec::from_iter(shown);
+        let shown = trials.map(|trial| {
+            trial
+                .iter()
+                .map(ToString::to_string)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(", ")
+        });
+        let shown: Vec<_> = shown.into_iter().collect();
         assert!(
             shown.contains(&"failed-write (500) at write 2 of step 1 for 1.0 s".to_owned()),
             "{shown:?}"
@@ -361,8 +384,15 @@ mod tests {
             );
         }
         let trials = Trials::new(7, &[ApiKind::Kill, ApiKind::FailedRead], &reference).take(3);
-        let shown = trials.map(|trial| Vec::from_iter(trial.iter().map(ToString::to_string)).join(", "));
-        let shown = Vec::from_iter(shown);
+        let shown = trials.map(|trial| {
+            trial
+                .iter()
+                .map(ToString::to_string)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(", ")
+        });
+        let shown: Vec<_> = shown.into_iter().collect();
         for resource in ["boats", "monitors"] {
             let wanted = [1, 2].map(|step| {
                 format!(
@@ -388,8 +418,10 @@ mod tests {
             ..reference.entries[0].clone()
         });
         let trials = Trials::new(7, &[ApiKind::EarlyStep], &reference);
-        let mut shown =
-            Vec::from_iter(trials.map(|trial| trial.iter().map(ToString::to_string).collect::<String>()));
+        let mut shown: Vec<_> = trials
+            .map(|trial| trial.iter().map(ToString::to_string).collect::<String>())
+            .into_iter()
+            .collect();
         shown.sort();
         assert_eq!(
             shown,
@@ -414,7 +446,7 @@ mod tests {
             })
             .into();
         let faults = Trials::new(1, &[ApiKind::Rewind], &reference).take(2).flatten();
-        let mut shown = Vec::from_iter(faults.map(|fault| fault.to_string()));
+        let mut shown: Vec<_> = faults.map(|fault| fault.to_string()).into_iter().collect();
         shown.sort();
         assert_eq!(
             shown,
@@ -430,14 +462,24 @@ mod tests {
     fn the_slow_trials_end_the_first_round() {
         for seed in 1..20 {
             let trials = Trials::new(seed, &ApiKind::all()[..8], &reference());
-            let last = Vec::from_iter(trials.skip(6).take(2).map(|trial| trial[0].kind));
+            let last: Vec<_> = trials
+                .skip(6)
+                .take(2)
+                .map(|trial| trial[0].kind)
+                .into_iter()
+                .collect();
             assert_eq!(last, [ApiKind::Throttle, ApiKind::ExpiredWatch]);
         }
     }
 
     #[test]
     fn a_seed_determines_the_trials() {
-        let trials = |seed| Vec::from_iter(Trials::new(seed, &ApiKind::all(), &reference()).take(20));
+        let trials = |seed| {
+            Trials::new(seed, &ApiKind::all(), &reference())
+                .take(20)
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         assert!(trials(1).len() == 20 && trials(1) == trials(1) && trials(1) != trials(2));
         assert_eq!(Trials::new(1, &ApiKind::all(), &Trace::default()).next(), None);
     }

@@ -45,7 +45,12 @@ impl Failure {
         error: Option<String>,
         differences: Vec<Difference>,
     ) -> Self {
-        let faults = Vec::from_iter(trace.effective.iter().map(|index| faults[*index].clone()));
+        let faults: Vec<_> = trace
+            .effective
+            .iter()
+            .map(|index| faults[*index].clone())
+            .into_iter()
+            .collect();
         let first = faults.iter().map(|fault| fault.step).min().unwrap_or(trace.steps);
         let is_shown = |entry: &&Entry| {
             entry.step >= first
@@ -53,7 +58,7 @@ impl Failure {
                     || entry.remark.is_some()
                     || entry.is_of_operator && entry.request.verb != "get")
         };
-        let shown = Vec::from_iter(trace.entries.iter().filter(is_shown));
+        let shown: Vec<_> = trace.entries.iter().filter(is_shown).into_iter().collect();
         let runs = shown.chunk_by(|one, next| is_repetition(one, next));
         Self {
             step: trace.steps,
@@ -77,7 +82,13 @@ impl Failure {
     }
 
     fn violation(&self) -> Violation {
-        let faults = Vec::from_iter(self.faults.iter().map(ToString::to_string)).join(", ");
+        let faults = self
+            .faults
+            .iter()
+            .map(ToString::to_string)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         let what = self
             .error
             .as_deref()
@@ -87,12 +98,13 @@ impl Failure {
         } else {
             format!("after {faults}")
         };
-        let mut evidence = Vec::from_iter(
-            self.differences
-                .iter()
-                .take(MAX_DIFFERENCES)
-                .map(ToString::to_string),
-        );
+        let mut evidence: Vec<_> = self
+            .differences
+            .iter()
+            .take(MAX_DIFFERENCES)
+            .map(ToString::to_string)
+            .into_iter()
+            .collect();
         evidence.push("the requests that led to it:".to_owned());
         evidence.extend(
             self.requests
@@ -186,8 +198,18 @@ impl OperatorReport {
         const FAULTS: &str = "the faults have an effect";
         // After a failure, most kinds haven't been tried.
         let (met, idle): (Vec<_>, Vec<_>) = self.survived.iter().partition(|(_, count)| **count > 0);
-        let met = Vec::from_iter(met.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
-        let idle = Vec::from_iter(idle.iter().map(|(kind, _)| kind.as_str())).join(", ");
+        let met = met
+            .iter()
+            .map(|(kind, count)| format!("{count} {kind}"))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
+        let idle = idle
+            .iter()
+            .map(|(kind, _)| kind.as_str())
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         let counts = match (met.is_empty(), idle.is_empty() || self.failure.is_some()) {
             (true, _) => "not judged, because a failure has ended the test".to_owned(),
             (false, true) => format!("survived: {met}"),
@@ -215,7 +237,7 @@ impl OperatorReport {
 
     fn promise(&self, name: &str, cause: Cause, doubt: Option<&str>) -> Promise {
         let failure = self.failure.iter().filter(|failure| failure.cause == cause);
-        let violations = Vec::from_iter(failure.map(Failure::violation));
+        let violations: Vec<_> = failure.map(Failure::violation).into_iter().collect();
         let detail = match self.trials {
             0 => "no trial with faults has run".to_owned(),
             1 => "1 trial with faults".to_owned(),
@@ -288,7 +310,10 @@ mod tests {
             ..Trace::default()
         };
         let lines = Failure::new(&[], &trace, Cause::State, None, Vec::new()).requests;
-        let requests = Vec::from_iter(lines.iter().filter_map(|line| line.split("operator ").nth(1)));
+        let requests: Vec<_> = lines
+            .iter()
+            .filter_map(|line| line.split("operator ").nth(1))
+            .collect();
         assert_eq!(
             requests,
             [

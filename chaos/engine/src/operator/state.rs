@@ -53,9 +53,9 @@ impl State {
             written.contains(*id) && life.was_there && (!life.exists || life.first != life.last)
         };
         let sources = lives.iter().filter(is_source);
-        let earlier = BTreeSet::from_iter(
-            sources.flat_map(|(id, life)| fields_of(&id.resource, &life.first, &general).into_values()),
-        );
+        let earlier: BTreeSet<_> = sources
+            .flat_map(|(id, life)| fields_of(&id.resource, &life.first, &general).into_values())
+            .collect();
         let mut state = Self::default();
         for (id, life) in lives {
             let name = match id.namespace.is_empty() || id.namespace == history.namespace() {

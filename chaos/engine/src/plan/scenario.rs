@@ -150,11 +150,14 @@ impl Plan {
 
 fn keys(step: &Step) -> Vec<String> {
     // JSON is also YAML.
-    let groups = step
-        .groups
-        .iter()
-        .map(|group| Vec::from_iter(group.iter().map(Target::to_string)));
-    let target = match &Vec::from_iter(groups)[..] {
+    let groups = step.groups.iter().map(|group| {
+        group
+            .iter()
+            .map(Target::to_string)
+            .into_iter()
+            .collect::<Vec<_>>()
+    });
+    let target = match &groups.into_iter().collect::<Vec<_>>()[..] {
         [] => format!("command: {}", json!(step.command)),
         [group] if group.len() == 1 => format!("target: {}", json!(group[0])),
         groups => format!("groups: {}", json!(groups)),
@@ -219,7 +222,10 @@ impl Entry {
                     .machines
                     .iter()
                     .filter(|machine| machine.api || machine.store);
-                Vec::from_iter(machines.map(|machine| vec![vec![Target::Machine(machine.name.clone())]]))
+                machines
+                    .map(|machine| vec![vec![Target::Machine(machine.name.clone())]])
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }
             _ => vec![self.groups(fault)?],
         };
@@ -395,7 +401,12 @@ faults:
         plan.steps[0].peers = 3;
         let again = read(&plan.scenario(), None).unwrap();
         assert_eq!(
-            Vec::from_iter(again.steps.iter().map(|step| step.turn)),
+            again
+                .steps
+                .iter()
+                .map(|step| step.turn)
+                .into_iter()
+                .collect::<Vec<_>>(),
             [1, 2, 3]
         );
         assert!(read("{rounds: 0, faults: [{fault: cut, target: node, for: 1s}]}", None).is_err());

@@ -49,7 +49,7 @@ impl Share {
             .incidents
             .iter()
             .filter(|other| other.settled == incident.settled && !other.fault.is_mild());
-        let skipped = Vec::from_iter(faults.flat_map(|fault| fault.machines.iter().copied()));
+        let skipped: Vec<_> = faults.flat_map(|fault| fault.machines.iter().copied()).collect();
         let counts = |sample: &&Sample| {
             let is_spared = sample.error.is_some() && (spared.from..spared.to).contains(&sample.period.from);
             let is_skipped = sample.entrance.is_some_and(|node| skipped.contains(&node));
@@ -138,7 +138,7 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
             to: next.map_or(record.end, |next| next.at),
         };
         let is_inside = |sample: &&Sample| sample.period.from >= period.from && sample.period.to <= period.to;
-        let failed = Vec::from_iter(series.failed().filter(is_inside));
+        let failed: Vec<_> = series.failed().filter(is_inside).into_iter().collect();
         let (Some(first), Some(last)) = (failed.first(), failed.last()) else {
             continue;
         };
@@ -156,12 +156,12 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
             failed.len(),
             clock(first.period.from)
         );
-        let together = Vec::from_iter(
-            record
-                .incidents
-                .iter()
-                .filter(|other| other.settled == incident.settled),
-        );
+        let together: Vec<_> = record
+            .incidents
+            .iter()
+            .filter(|other| other.settled == incident.settled)
+            .into_iter()
+            .collect();
         violations.push(Violation {
             evidence: evidence(
                 record,
@@ -223,12 +223,12 @@ pub(super) fn is_as_ready(record: &Record, series: &Series) -> Promise {
         };
     };
     let settled = record.incidents.last().and_then(|incident| incident.settled);
-    let faults = Vec::from_iter(
-        record
-            .incidents
-            .iter()
-            .filter(|incident| incident.settled == settled),
-    );
+    let faults: Vec<_> = record
+        .incidents
+        .iter()
+        .filter(|incident| incident.settled == settled)
+        .into_iter()
+        .collect();
     let from = faults.first().map_or(Duration::ZERO, |first| first.at);
     let violation = Violation {
         evidence: circumstances(record, Period { from, ..last.period }),
@@ -275,10 +275,15 @@ pub(super) fn bystanders(record: &Record) -> Option<String> {
         }
     }
     let describe = |(number, pods): (usize, BTreeSet<String>)| {
-        let named = Vec::from_iter(pods.into_iter().take(MAX_OBSERVATIONS));
+        let named: Vec<_> = pods.into_iter().take(MAX_OBSERVATIONS).into_iter().collect();
         format!("{} after fault {number}", named.join(", "))
     };
-    let described = Vec::from_iter(restarts.into_iter().take(MAX_PROBLEMS).map(describe));
+    let described: Vec<_> = restarts
+        .into_iter()
+        .take(MAX_PROBLEMS)
+        .map(describe)
+        .into_iter()
+        .collect();
     (!described.is_empty()).then(|| {
         format!(
             "Containers were restarted that the fault hadn't hit: {}. Look for a liveness probe that checks a dependency.",
@@ -313,7 +318,7 @@ pub(super) fn evidence(record: &Record, series: &Series, period: Period) -> Vec<
             .entry(sample.error.as_deref().unwrap_or_default())
             .or_default() += 1;
     }
-    let mut errors = Vec::from_iter(errors);
+    let mut errors: Vec<_> = errors.into_iter().collect();
     errors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let errors = errors
         .iter()

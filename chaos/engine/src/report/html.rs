@@ -64,7 +64,10 @@ check, in its full length. Both count for a fault until the next one begins.</p>
     fn promise_table(&self, subject: Subject) -> String {
         let rows = self.promises_about(subject).map(|promise| {
             let lines = promise.violations.iter().flat_map(Violation::lines);
-            let detail = Vec::from_iter(std::iter::once(promise.detail.clone()).chain(lines)).join("\n");
+            let detail = std::iter::once(promise.detail.clone())
+                .chain(lines)
+                .collect::<Vec<_>>()
+                .join("\n");
             let outcome = promise.outcome.word();
             row(outcome, &[outcome.to_owned(), promise.name.clone(), detail])
         });

@@ -28,7 +28,10 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
     let together = record
         .incidents
         .chunk_by(|this, next| this.settled == next.settled);
-    let orderly = Vec::from_iter(together.filter(|faults| faults.iter().all(Incident::is_orderly)));
+    let orderly: Vec<_> = together
+        .filter(|faults| faults.iter().all(Incident::is_orderly))
+        .into_iter()
+        .collect();
     let outages = series.outages(record.end);
     let violation = |faults: &&[Incident]| {
         let period = Period {
@@ -45,7 +48,7 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
                 && from <= period.to
                 && !allowed.is_some_and(|outage| (outage.from..=outage.to).contains(&from))
         };
-        let lost = Vec::from_iter(series.failed().filter(is_lost));
+        let lost: Vec<_> = series.failed().filter(is_lost).into_iter().collect();
         let Period { from: first, to } = lost.first()?.period;
         let what = format!("{} attempts failed, from {}", lost.len(), clock(first));
         let from = first.min(period.from);
@@ -53,10 +56,10 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
         evidence.extend(advice(record, period.from, to));
         Some(Violation {
             evidence,
-            ..Violation::new(&what, "during", &Vec::from_iter(*faults))
+            ..Violation::new(&what, "during", &(*faults).into_iter().collect::<Vec<_>>())
         })
     };
-    let violations = Vec::from_iter(orderly.iter().filter_map(violation));
+    let violations: Vec<_> = orderly.iter().filter_map(violation).collect();
     let name = format!("{} loses nothing in an orderly fault", series.name);
     let detail = format!(
         "{} of {} such faults lost attempts{}",
@@ -75,7 +78,10 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
 fn advice(record: &Record, begun: Duration, time: Duration) -> Option<String> {
     let lives = || record.roster.lives().filter(|life| !life.pod.is_of_system());
     let deletions = lives().filter_map(|life| Some((&life.pod.workload, life.deleted_at()?)));
-    let deletions = Vec::from_iter(deletions.filter(|(_, at)| (begun..=time + HASTE).contains(at)));
+    let deletions: Vec<_> = deletions
+        .filter(|(_, at)| (begun..=time + HASTE).contains(at))
+        .into_iter()
+        .collect();
     let is_empty = |(workload, at): &&(&String, Duration)| {
         let mut pods = lives().filter(|life| life.pod.workload == **workload);
         !pods.any(|life| {
@@ -104,7 +110,7 @@ pub(super) fn end_after_detection(
         let limit = detection_time(incident, timings, layout, record);
         (incident, limit.map(|limit| limit + rules.max_outage))
     });
-    let limits = Vec::from_iter(limits);
+    let limits: Vec<_> = limits.into_iter().collect();
     let mut judged = 0;
     let mut violations = Vec::new();
     for (incident, limit) in &limits {

@@ -184,10 +184,13 @@ pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Inci
     let has_any_effect = all().any(|incident| incident.without_effect.is_none());
     let begun = || all().filter(|incident| incident.without_effect.is_none() || !has_any_effect);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
-    match Vec::from_iter(begun().filter(is_active)) {
+    match begun().filter(is_active).into_iter().collect::<Vec<_>>() {
         active if active.is_empty() => (
             "after",
-            Vec::from_iter(begun().max_by_key(|incident| incident.until)),
+            begun()
+                .max_by_key(|incident| incident.until)
+                .into_iter()
+                .collect::<Vec<_>>(),
         ),
         active => ("caused by", active),
     }
@@ -314,8 +317,10 @@ fn is_complete(record: &Record, cut_short: Option<&str>) -> Promise {
         return Promise::unchecked(NAME, reason);
     }
     let skipped = record.skipped.iter();
-    let mut idle =
-        Vec::from_iter(skipped.map(|(number, reason)| format!("fault {number} was left out: {reason}")));
+    let mut idle: Vec<_> = skipped
+        .map(|(number, reason)| format!("fault {number} was left out: {reason}"))
+        .into_iter()
+        .collect();
     let mut counted = 0;
     for incident in &record.incidents {
         match &incident.without_effect {

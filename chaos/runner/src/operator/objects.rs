@@ -156,7 +156,11 @@ fn path(request: &Request, ObjectId { namespace, name, .. }: &ObjectId) -> Strin
         b'-' | b'.' | b':' | b'0'..=b'9' | b'a'..=b'z' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),
     });
-    format!("{path}/{}/{}", request.resource, String::from_iter(escaped))
+    format!(
+        "{path}/{}/{}",
+        request.resource,
+        escaped.into_iter().collect::<String>()
+    )
 }
 
 #[cfg(test)]
@@ -190,7 +194,11 @@ mod tests {
             .iter()
             .map(|(object, uid, text)| (object, &**uid, Some((*text).to_owned())));
         let (_, others) = separate(created.collect(), "trial-7");
-        let names = Vec::from_iter(others.iter().map(|(object, ..)| &*object.name));
+        let names: Vec<_> = others
+            .iter()
+            .map(|(object, ..)| &*object.name)
+            .into_iter()
+            .collect();
         assert_eq!(names, ["data", "replica"]);
     }
 }

@@ -85,7 +85,12 @@ impl Recorder {
             // The preferred version comes first.
             for version in items(&group["versions"]) {
                 let parts = [root, name, version["version"].as_str().unwrap_or_default()];
-                let base = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("/");
+                let base = parts
+                    .into_iter()
+                    .filter(|part| !part.is_empty())
+                    .into_iter()
+                    .collect::<Vec<_>>()
+                    .join("/");
                 let resources = items(&version["resources"]).iter();
                 for resource in
                     resources.filter(|resource| items(&resource["verbs"]).contains(&"watch".into()))

@@ -172,11 +172,11 @@ fn reduced(key: &str, mut object: Value) -> Value {
     let spec = &object["spec"];
     if key.starts_with(PODS) {
         let each = |pointer, field: &str| {
-            Vec::from_iter(
-                items(&object, pointer)
-                    .iter()
-                    .map(|item| json!({field: item[field]})),
-            )
+            items(&object, pointer)
+                .iter()
+                .map(|item| json!({field: item[field]}))
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         let spec = json!({"nodeName": spec["nodeName"], "containers": each("/spec/containers", "resources"),
             "tolerations": each("/spec/tolerations", "key"), "volumes": each("/spec/volumes", "name")});

@@ -75,7 +75,7 @@ fn describe_pod(pod: &Value) -> Option<String> {
             let is_stuck = !["", "ContainerCreating", "PodInitializing"].contains(&waiting);
             is_stuck.then(|| format!("; container {name} is in {waiting}"))
         });
-    let troubles = String::from_iter(troubles);
+    let troubles: String = troubles.into_iter().collect();
     let restarts: i64 = items(pod, "/status/containerStatuses")
         .iter()
         .map(|container| number(container, "/restartCount"))

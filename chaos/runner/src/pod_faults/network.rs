@@ -117,7 +117,7 @@ fn chains(effect: PodEffect, ranges: &Ranges) -> String {
             chain(
                 "incoming",
                 "input",
-                &String::from_iter(ranges.peer.iter().map(rule)),
+                &ranges.peer.iter().map(rule).into_iter().collect::<String>(),
             )
         }
         PodEffect::Kill

@@ -145,7 +145,7 @@ impl Sandbox {
             .as_deref()
             .and_then(|logs| logs.rsplit('/').next())
             .unwrap_or_default();
-        let [namespace, name, uid] = Vec::from_iter(pod.split('_'))[..] else {
+        let [namespace, name, uid] = pod.split('_').collect::<Vec<_>>()[..] else {
             // This sandbox belongs to no pod.
             return Ok(None);
         };
@@ -180,7 +180,7 @@ impl Sandbox {
 
     /// Like [`Self::processes`] for several pods, at one moment.
     pub fn processes_of(sandboxes: &[&Self]) -> Vec<Vec<Identity>> {
-        let shims = Vec::from_iter(sandboxes.iter().flat_map(|sandbox| sandbox.shims()));
+        let shims: Vec<_> = sandboxes.iter().flat_map(|sandbox| sandbox.shims()).collect();
         let mut families = process::descendants(&shims).into_iter();
         let processes = |sandbox: &&Self| {
             let own = families.by_ref().take(sandbox.shims().count()).flatten();
@@ -194,11 +194,12 @@ impl Sandbox {
     pub fn signal(&self, signal: Signal) {
         let mut stopped = BTreeSet::new();
         loop {
-            let new = Vec::from_iter(
-                self.processes()
-                    .into_iter()
-                    .filter(|process| stopped.insert(*process)),
-            );
+            let new: Vec<_> = self
+                .processes()
+                .into_iter()
+                .filter(|process| stopped.insert(*process))
+                .into_iter()
+                .collect();
             if new.is_empty() || signal == Signal::CONT {
                 break;
             }
@@ -301,7 +302,7 @@ mod tests {
         let container = start("c", "sandbox-id", "a");
         let _orphan = start("d", "sandbox-id", "gone");
         let sandboxes = Sandbox::list_in(directory.path()).unwrap();
-        let processes = Sandbox::processes_of(&Vec::from_iter(&sandboxes));
+        let processes = Sandbox::processes_of(&sandboxes.iter().collect::<Vec<_>>());
         assert_eq!(processes, [vec![container.1], Vec::new()]);
         assert_eq!(sandboxes[0].containers(), [container.1]);
     }
@@ -311,7 +312,7 @@ mod tests {
         let own = Identity::from_pid(std::process::id().cast_signed()).unwrap();
         let recorded = json!({"name": "default/db", "uid": "1", "pause": own, "shim": own});
         let sandbox: Sandbox = serde_json::from_value(recorded).unwrap();
-        assert_eq!(Vec::from_iter(sandbox.shims()), [own]);
+        assert_eq!(sandbox.shims().into_iter().collect::<Vec<_>>(), [own]);
     }
 
     #[test]

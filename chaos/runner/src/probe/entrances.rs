@@ -100,17 +100,20 @@ pub async fn for_service(
     let has_workers = inventory.nodes().any(|node| node.api.is_none());
     let hosts = inventory.hosts.iter().enumerate();
     let nodes = hosts.filter(|(_, host)| host.runtime.is_some() && host.api.is_none() == has_workers);
-    let entrances = Vec::from_iter(nodes.map(|(index, node)| Entrance {
-        node: Some(index),
-        route: match found.node_port {
-            Some(node_port) => Route::Outside(format!("{}:{node_port}", node.address)),
-            None => Route::Inside {
-                node: node.name.clone(),
-                namespace: node.network.clone(),
-                service: SocketAddr::new(cluster_ip, port),
+    let entrances: Vec<_> = nodes
+        .map(|(index, node)| Entrance {
+            node: Some(index),
+            route: match found.node_port {
+                Some(node_port) => Route::Outside(format!("{}:{node_port}", node.address)),
+                None => Route::Inside {
+                    node: node.name.clone(),
+                    namespace: node.network.clone(),
+                    service: SocketAddr::new(cluster_ip, port),
+                },
             },
-        },
-    }));
+        })
+        .into_iter()
+        .collect();
     ensure!(!entrances.is_empty(), "the cluster has no node");
     let namespace = namespace.to_owned();
     let backends = spec

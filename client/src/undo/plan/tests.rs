@@ -41,7 +41,7 @@ fn case((earlier, present, extent): (Value, Option<Value>, Extent)) -> Case {
 }
 
 fn plan(cases: impl IntoIterator<Item = (Value, Option<Value>, Extent)>) -> Plan {
-    Plan::new(&Vec::from_iter(cases.into_iter().map(case)))
+    Plan::new(&cases.into_iter().map(case).into_iter().collect::<Vec<_>>())
 }
 
 fn change(r#type: &str, manager: &str) -> Entry {
@@ -72,10 +72,13 @@ fn a_namespace_returns_in_order_and_without_what_controllers_make() {
     ];
     let plan = plan(deleted.map(|object| (object, None, Extent::Nothing)));
     assert_eq!(
-        Vec::from_iter(plan.steps.iter().map(Step::name)),
+        plan.steps.iter().map(Step::name).into_iter().collect::<Vec<_>>(),
         ["shop", "password", "of-web", "settings", "data", "web", "quota"]
     );
-    assert_eq!(Vec::from_iter(plan.derived.keys()), ["ConfigMap", "ReplicaSet"]);
+    assert_eq!(
+        plan.derived.keys().collect::<Vec<_>>(),
+        ["ConfigMap", "ReplicaSet"]
+    );
     assert_eq!(plan.kept, ["pod/migration: it had ended, and would run again"]);
 }
 

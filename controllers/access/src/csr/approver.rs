@@ -37,11 +37,20 @@ impl CsrApprovingController {
             waiting: informers
                 .cache::<CertificateSigningRequest>()
                 .index("waiting-user", |request| {
-                    Vec::from_iter(request.spec.username.clone().filter(|_| awaits_approval(request)))
+                    request
+                        .spec
+                        .username
+                        .clone()
+                        .filter(|_| awaits_approval(request))
+                        .into_iter()
+                        .collect::<Vec<_>>()
                 }),
             nodes: informers.cache(),
             servers: informers.cache::<Node>().index(SERVERS, |node| {
-                Vec::from_iter(is_server(node).then(|| SERVERS.to_owned()))
+                is_server(node)
+                    .then(|| SERVERS.to_owned())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             nodes_by_host: informers.cache::<Node>().index("host", hosts_of_node),
             services: informers.cache(),

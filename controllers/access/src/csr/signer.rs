@@ -101,7 +101,9 @@ fn check_node_usages<'a>(mut usages: BTreeSet<&'a str>, purpose: &'a str) -> Res
     // This usage is optional, because only RSA keys have it.
     usages.insert(KEY_ENCIPHERMENT);
     if usages != expected {
-        return Err(ValidationError::Usages(Vec::from_iter(expected).join(" ")));
+        return Err(ValidationError::Usages(
+            expected.into_iter().collect::<Vec<_>>().join(" "),
+        ));
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let Some(endpoints) = observed.endpoints.as_deref().filter(|_| is_mirrored(observed)) else {
         let left = mine.iter().filter(|slice| !slice.metadata.is_terminating());
         let deletions = left.map(|slice| Action::delete(slice.as_ref()));
-        return Vec::from_iter(deletions).into();
+        return deletions.into_iter().collect::<Vec<_>>().into();
     };
     let mut groups: BTreeMap<Group, Vec<Endpoint>> = BTreeMap::new();
     let mut skipped = 0;
@@ -97,7 +97,10 @@ fn mirror(mut subset: Subset, groups: &mut BTreeMap<Group, Vec<Endpoint>>) {
             .addresses
             .iter()
             .filter(|entry| is_ipv6(&entry.0.ip) == is_six);
-        let endpoints = Vec::from_iter(addresses.map(|entry| endpoint(&entry.0, entry.1)));
+        let endpoints: Vec<_> = addresses
+            .map(|entry| endpoint(&entry.0, entry.1))
+            .into_iter()
+            .collect();
         if endpoints.is_empty() {
             continue;
         }

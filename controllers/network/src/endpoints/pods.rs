@@ -53,7 +53,12 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
     if !listed.is_empty() {
         return listed;
     }
-    Vec::from_iter(status.pod_ip.as_deref().filter(|ip| !ip.is_empty()))
+    status
+        .pod_ip
+        .as_deref()
+        .filter(|ip| !ip.is_empty())
+        .into_iter()
+        .collect()
 }
 
 /// The form of an address that an EndpointSlice requires, such as `fd00::1` for `FD00:0::1`.

@@ -374,11 +374,11 @@ impl Controller for EndpointSliceController {
         // Every endpoint needs its node, and names its zone.
         let services = Selectors::new(&self.services);
         let pods = self.pods.index("node", |pod| {
-            Vec::from_iter(
-                Some(pod_state::node(pod))
-                    .filter(|node| !node.is_empty())
-                    .map(str::to_owned),
-            )
+            Some(pod_state::node(pod))
+                .filter(|node| !node.is_empty())
+                .map(str::to_owned)
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         watches.on(&self.nodes, move |change| {
             let [old, new] =
@@ -390,7 +390,10 @@ impl Controller for EndpointSliceController {
             pods.iter().flat_map(|pod| services_of(&services, pod)).collect()
         });
         let with_topology = self.services.index("topology", |service| {
-            Vec::from_iter(topology::is_wanted(service).then(String::new))
+            topology::is_wanted(service)
+                .then(String::new)
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         watches.paced(&self.nodes, capacity_urgency, move |_| {
             let services = with_topology.get("");

@@ -109,7 +109,10 @@ mod tests {
             let spec = merged(json!({"selector": {"app": "web"}}), spec.clone());
             let service = object::<Service>(json!({"metadata": {"name": "web"}, "spec": spec}));
             let pods = states.iter().zip(["a", "b", "c"]);
-            let pods = Vec::from_iter(pods.map(|(&state, name)| pod(name, None, state.clone())));
+            let pods: Vec<_> = pods
+                .map(|(&state, name)| pod(name, None, state.clone()))
+                .into_iter()
+                .collect();
             let serves = Serving::new(&service, &pods).contains(&pods[0]);
             assert_eq!(serves, expected, "{spec} with {states:?}");
         }

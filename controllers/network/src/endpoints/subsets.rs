@@ -50,12 +50,18 @@ impl Subset {
 
 /// The sorted ports of a stored subset.
 pub(super) fn ports_of(stored: &EndpointSubset) -> Vec<Port> {
-    let mut ports = Vec::from_iter(stored.ports.iter().flatten().map(|port| Port {
-        name: port.name.clone().unwrap_or_default(),
-        port: port.port,
-        protocol: port.protocol.clone().unwrap_or_else(|| "TCP".into()),
-        app_protocol: port.app_protocol.clone(),
-    }));
+    let mut ports: Vec<_> = stored
+        .ports
+        .iter()
+        .flatten()
+        .map(|port| Port {
+            name: port.name.clone().unwrap_or_default(),
+            port: port.port,
+            protocol: port.protocol.clone().unwrap_or_else(|| "TCP".into()),
+            app_protocol: port.app_protocol.clone(),
+        })
+        .into_iter()
+        .collect();
     ports.sort();
     ports
 }

@@ -324,7 +324,7 @@ fn check_trigger_times(plan: impl Fn(&Arc<Service>, &[Arc<Pod>], Option<Value>) 
 #[test]
 fn slices_tell_the_time_of_the_change_that_caused_their_write() {
     check_trigger_times(|service, pods, stored| {
-        slices_of(service, pods, &Vec::from_iter(stored.map(object)))
+        slices_of(service, pods, &stored.map(object).into_iter().collect::<Vec<_>>())
     });
 }
 
@@ -523,7 +523,10 @@ fn endpoints_list_each_port_once_and_accept_any_order() {
     let mut endpoints = written(&legacy::plan(&observed).actions);
     let subsets = endpoints["subsets"].as_array_mut().unwrap();
     let sizes = |subset: &Value| ["ports", "addresses"].map(|field| subset[field].as_array().unwrap().len());
-    assert_eq!(Vec::from_iter(subsets.iter().map(sizes)), [[2, 2], [1, 1]]);
+    assert_eq!(
+        subsets.iter().map(sizes).into_iter().collect::<Vec<_>>(),
+        [[2, 2], [1, 1]]
+    );
     subsets[0]["ports"].as_array_mut().unwrap().reverse();
     subsets.reverse();
     observed.endpoints = Some(object(endpoints));

@@ -151,7 +151,7 @@ mod tests {
         };
         let mut all: Vec<Endpoint> = endpoints.chars().map(endpoint).collect();
         assign(
-            &shares(&Vec::from_iter(nodes.chars().map(node))),
+            &shares(&nodes.chars().map(node).into_iter().collect::<Vec<_>>()),
             all.iter_mut().collect(),
         )?;
         let zones = all

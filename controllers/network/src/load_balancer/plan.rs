@@ -303,7 +303,9 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     let mut free = Vec::new();
     let mut conflicts = Vec::new();
     let used = observed.nodes.iter().filter(|node| is_used(node));
-    let mut served = Vec::from_iter(used.filter_map(|node| address_of_type(node, "InternalIP")));
+    let mut served: Vec<_> = used
+        .filter_map(|node| address_of_type(node, "InternalIP"))
+        .collect();
     served.extend(current);
     let external = taken_by_external_ips(observed, &served);
     for node in nodes {

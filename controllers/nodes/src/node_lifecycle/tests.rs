@@ -409,7 +409,11 @@ fn servers_count_when_nodes_are_tainted() {
         (3, 0, 1, false),
     ] {
         let names = &["a", "b", "c"][..lost_workers];
-        let mut nodes = Vec::from_iter(names.iter().map(|name| node(name, "Unknown", json!({}))));
+        let mut nodes: Vec<_> = names
+            .iter()
+            .map(|name| node(name, "Unknown", json!({})))
+            .into_iter()
+            .collect();
         nodes.extend((0..ready_workers).map(|n| node(&format!("w{n}"), "True", json!({}))));
         nodes.extend((0..servers).map(|n| node(&format!("s{n}"), "True", server.clone())));
         let told = taints(&observed(nodes, &lost(names)));

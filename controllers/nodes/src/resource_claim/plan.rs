@@ -94,8 +94,9 @@ pub(super) fn for_pod(
 
 fn reserve(pod: &Pod, claims: &Claims, plan: &mut Plan) {
     let names: BTreeSet<&str> = claim_names(pod).collect();
-    let shared =
-        BTreeSet::from_iter(pod_claims(pod).filter_map(|claim| claim.resource_claim_name.as_deref()));
+    let shared: BTreeSet<_> = pod_claims(pod)
+        .filter_map(|claim| claim.resource_claim_name.as_deref())
+        .collect();
     for claim in claims {
         // The name of a generated claim may have passed to another pod's claim.
         let name = claim.metadata.name();

@@ -55,7 +55,12 @@ impl OrphanedOwners {
 
     /// The write that adds an owner, or `None` if there is no room.
     pub fn add(&self, uid: &str, unlisted: &BTreeSet<String>) -> Option<Action> {
-        let names = Vec::from_iter(unlisted.iter().map(String::as_str)).join(",");
+        let names = unlisted
+            .iter()
+            .map(String::as_str)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(",");
         let Some(map) = &self.0 else {
             return Some(Action::create(&ConfigMap {
                 metadata: ObjectMeta {

@@ -212,7 +212,13 @@ fn orphan(observed: &Observed) -> Plan {
     }));
     if !observed.unlisted.is_empty() {
         let Some(addition) = observed.orphaned_owners.add(uid, &observed.unlisted) else {
-            let names = Vec::from_iter(observed.unlisted.iter().map(String::as_str)).join(", ");
+            let names = observed
+                .unlisted
+                .iter()
+                .map(String::as_str)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(", ");
             plan.push(warning(owner, "FailedOrphan", format!("failed to list {names}")));
             plan.schedule_requeue(ORPHAN_RETRY_INTERVAL);
             return plan;

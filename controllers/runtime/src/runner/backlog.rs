@@ -44,7 +44,7 @@ impl Backlog {
     }
 
     pub(super) fn keep_highest(&mut self, count: usize) {
-        let mut all = Vec::from_iter(std::mem::take(self).ranks);
+        let mut all: Vec<_> = std::mem::take(self).ranks.into_iter().collect();
         all.sort_by_key(|(_, rank)| *rank);
         for (key, rank) in all.into_iter().rev().take(count) {
             self.insert(key, rank);

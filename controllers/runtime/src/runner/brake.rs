@@ -55,7 +55,10 @@ pub(super) struct Pass<'a> {
 impl Brake {
     pub fn new(pods: &Cache<Pod>, threshold: usize) -> Self {
         let unscheduled = pods.index("unscheduled", |pod| {
-            Vec::from_iter(is_unscheduled(pod).then(|| pod.metadata.namespace().to_owned()))
+            is_unscheduled(pod)
+                .then(|| pod.metadata.namespace().to_owned())
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         Self {
             unscheduled: Some(unscheduled),

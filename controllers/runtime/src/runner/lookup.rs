@@ -22,7 +22,7 @@ const MAX_STEM: usize = 200;
 
 /// Sorts objects of one namespace by name, and removes repetitions.
 pub fn distinct<K: Object>(objects: impl IntoIterator<Item = Arc<K>>) -> Vec<Arc<K>> {
-    let mut objects = Vec::from_iter(objects);
+    let mut objects: Vec<_> = objects.into_iter().collect();
     objects.sort_by(|a, b| a.meta().name().cmp(b.meta().name()));
     objects.dedup_by(|a, b| a.meta().name() == b.meta().name());
     objects
@@ -62,7 +62,11 @@ impl<K: Object> Labeled<K> {
             .iter()
             .filter(|requirement| lists_values(requirement));
         let entries = listed.map(|Requirement { key, values, .. }| {
-            Vec::from_iter(values.iter().map(|value| label(namespace, key, value)))
+            values
+                .iter()
+                .map(|value| label(namespace, key, value))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         let size = |entries: &Vec<String>| entries.iter().map(|entry| self.index.count(entry)).sum::<usize>();
         let mut found = match entries.min_by_key(size) {
@@ -101,7 +105,12 @@ pub struct Children<K> {
 impl<K: Object> Children<K> {
     pub fn new(cache: &Cache<K>) -> Self {
         let index = cache.index("owner", |object| {
-            Vec::from_iter(object.meta().controller().map(|owner| owner.uid.clone()))
+            object
+                .meta()
+                .controller()
+                .map(|owner| owner.uid.clone())
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         Self {
             index,
@@ -162,7 +171,12 @@ impl<K: Selecting> Selectors<K> {
                     });
             let mut path = object.meta().namespace().to_owned();
             let mut entries = Vec::new();
-            for (key, value) in BTreeMap::from_iter(required).into_iter().take(MAX_INDEXED_LABELS) {
+            for (key, value) in required
+                .into_iter()
+                .collect::<BTreeMap<_, _>>()
+                .into_iter()
+                .take(MAX_INDEXED_LABELS)
+            {
                 let longer = label(&path, key, value);
                 entries.push(std::mem::replace(&mut path, longer));
             }
@@ -221,7 +235,10 @@ fn stems(meta: &ObjectMeta, is_indexed: fn(&str) -> bool) -> Vec<String> {
         .name()
         .rsplit_once('-')
         .filter(|(_, suffix)| is_indexed(suffix));
-    Vec::from_iter(parts.map(|(stem, _)| stem_entry(meta.namespace(), stem)))
+    parts
+        .map(|(stem, _)| stem_entry(meta.namespace(), stem))
+        .into_iter()
+        .collect()
 }
 
 fn stem_entry(namespace: &str, stem: &str) -> String {

@@ -31,11 +31,11 @@ impl Controller for Scripted {
         watches.on(&self.maps, |change| {
             assert_ne!(change.key, "default/bad-change");
             if change.key == "default/owner" && change.new.is_none() {
-                return Vec::from_iter(
-                    (1..=MIN_KEYS)
-                        .rev()
-                        .map(|age| Key::new("default", &format!("gone-{age}"))),
-                );
+                return (1..=MIN_KEYS)
+                    .rev()
+                    .map(|age| Key::new("default", &format!("gone-{age}")))
+                    .into_iter()
+                    .collect();
             }
             change
                 .new
@@ -115,7 +115,7 @@ fn ensure(api: &Api, name: &str) -> Option<Action> {
 fn a_panic_ends_one_plan_or_change_and_other_objects_go_on() {
     let (api, plans) = run(&["bad-change", "bad-plan", "good"], |name, api| {
         assert_ne!(name, "bad-plan");
-        Vec::from_iter(ensure(api, name)).into()
+        ensure(api, name).into_iter().collect::<Vec<_>>().into()
     });
     assert!(api.get("secrets", "default", "good").is_some());
     assert!((10..20).contains(&plans), "retries back off: {plans}");
@@ -159,7 +159,7 @@ fn only_a_collection_that_is_not_served_gets_its_fallback() {
         vec![Action::DeleteCollection {
             resource,
             namespace: "default".to_owned(),
-            fallback: Vec::from_iter(ensure(api, name)),
+            fallback: ensure(api, name).into_iter().collect(),
         }]
         .into()
     });
@@ -179,7 +179,7 @@ fn a_plan_may_ask_for_any_delay() {
 #[test]
 fn a_standby_keeps_only_recent_keys_and_those_of_existing_objects() {
     let (api, plans) = run_after_standby(&["kept", "owner"], Some("owner"), |name, api| match name {
-        "kept" | "owner" | "gone-1" => Vec::from_iter(ensure(api, name)).into(),
+        "kept" | "owner" | "gone-1" => ensure(api, name).into_iter().collect::<Vec<_>>().into(),
         _ => Plan::nothing(),
     });
     let planned = ["kept", "owner", "gone-1"].map(|name| api.get("secrets", "default", name).is_some());

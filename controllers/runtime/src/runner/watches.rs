@@ -30,7 +30,10 @@ impl<'a> Watches<'a> {
     pub fn objects_paced<K: Object>(&mut self, cache: &Cache<K>, urgency: fn(&Change<K>) -> Urgency) {
         self.paced(cache, urgency, |change| {
             let object = change.new.as_deref().or(change.old.as_deref());
-            Vec::from_iter(object.map(|object| Key::from_meta(object.meta())))
+            object
+                .map(|object| Key::from_meta(object.meta()))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
     }
 
@@ -38,7 +41,10 @@ impl<'a> Watches<'a> {
     pub fn objects_where<K: Object>(&mut self, cache: &Cache<K>, wanted: fn(&K) -> bool) {
         self.on(cache, move |change| {
             let object = change.new.as_deref().filter(|object| wanted(object));
-            Vec::from_iter(object.map(|object| Key::from_meta(object.meta())))
+            object
+                .map(|object| Key::from_meta(object.meta()))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
     }
 

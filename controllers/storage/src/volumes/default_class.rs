@@ -31,7 +31,10 @@ pub fn plan(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
 
 fn remove(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
     let own = classes.iter().find(|class| is_as_created(class));
-    let mut actions = Vec::from_iter(own.map(|class| Action::delete_seen(class.as_ref())));
+    let mut actions: Vec<_> = own
+        .map(|class| Action::delete_seen(class.as_ref()))
+        .into_iter()
+        .collect();
     actions.push(Action::patch_seen(
         namespace,
         json!({"metadata": {"annotations": {MADE: null}}}),

@@ -282,7 +282,10 @@ impl Controller for DirectoryProvisioner {
         });
         watches.on(&self.volumes, |change| {
             let volume = change.new.as_ref().filter(|volume| usage::is_unused(volume));
-            Vec::from_iter(volume.and_then(|volume| claim_key(volume)))
+            volume
+                .and_then(|volume| claim_key(volume))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         let claims = self.claims_by_volume.clone();
         watches.on(&self.nodes, move |change| {

@@ -95,7 +95,7 @@ impl Controller for VolumeExpander {
         watches.on(&self.volumes, |change| {
             let before = change.old.as_deref().and_then(claim_uid);
             let bound = change.new.as_deref().filter(|volume| claim_uid(volume) != before);
-            Vec::from_iter(bound.and_then(claim_key))
+            bound.and_then(claim_key).into_iter().collect::<Vec<_>>()
         });
     }
 

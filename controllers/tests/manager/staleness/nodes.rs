@@ -328,7 +328,10 @@ fn replacement(failure: fn(String) -> Value, seconds: u64) {
             sleep(Duration::from_secs(seconds)).await;
             let mut pods = api.list("pods");
             pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
-            BTreeSet::from_iter(pods.iter().map(|pod| text(&pod["metadata"]["name"]).to_owned()))
+            pods.iter()
+                .map(|pod| text(&pod["metadata"]["name"]).to_owned())
+                .into_iter()
+                .collect::<BTreeSet<_>>()
         };
         let _scene = Scene::start_with(
             &world,

@@ -254,7 +254,11 @@ fn an_ephemeral_claim_returns_after_it_was_orphaned_and_deleted() {
 async fn is_attached_only_to(scene: &Scene, node: &str) {
     let done = |api: &Api| {
         let all = api.list("volumeattachments");
-        let nodes = Vec::from_iter(all.iter().map(|found| text(&found["spec"]["nodeName"])));
+        let nodes: Vec<_> = all
+            .iter()
+            .map(|found| text(&found["spec"]["nodeName"]))
+            .into_iter()
+            .collect();
         require(nodes == [node], || {
             format!("the disk is on {node}, not on {nodes:?}")
         })

@@ -49,8 +49,13 @@ impl Tally {
     pub fn take(spec: &JobSpec, owned: &[Arc<Pod>], status: &mut JobStatus) -> Self {
         let indexed = spec.completion_mode.as_deref() == Some("Indexed");
         let mut uncounted = status.uncounted_terminated_pods.take().unwrap_or_default();
-        let mut succeeded = BTreeSet::from_iter(uncounted.succeeded.take().unwrap_or_default());
-        let mut failed = BTreeSet::from_iter(uncounted.failed.take().unwrap_or_default());
+        let mut succeeded: BTreeSet<_> = uncounted
+            .succeeded
+            .take()
+            .unwrap_or_default()
+            .into_iter()
+            .collect();
+        let mut failed: BTreeSet<_> = uncounted.failed.take().unwrap_or_default().into_iter().collect();
         let held: BTreeSet<&str> = owned
             .iter()
             .filter(|pod| is_tracked(pod))
@@ -207,7 +212,7 @@ impl Tally {
     pub fn fail_unfinished_pods(&mut self, spec: &JobSpec, status: &mut JobStatus) {
         self.to_release.append(&mut self.to_inherit);
         let uncounted = status.uncounted_terminated_pods.get_or_insert_default();
-        let mut failed = BTreeSet::from_iter(uncounted.failed.take().unwrap_or_default());
+        let mut failed: BTreeSet<_> = uncounted.failed.take().unwrap_or_default().into_iter().collect();
         let room = MAX_UNCOUNTED.saturating_sub(uncounted.succeeded.as_ref().map_or(0, Vec::len));
         let mut unfinished = self.awaited(spec);
         unfinished.extend(self.active.iter().filter(|pod| is_tracked(pod)).cloned());
@@ -222,7 +227,7 @@ impl Tally {
                 self.to_release.push(pod);
             }
         }
-        uncounted.failed = Some(Vec::from_iter(failed)).filter(|all| !all.is_empty());
+        uncounted.failed = Some(failed.into_iter().collect::<Vec<_>>()).filter(|all| !all.is_empty());
     }
 }
 

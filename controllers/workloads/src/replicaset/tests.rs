@@ -288,7 +288,7 @@ fn rejected_pods_are_replaced_ever_more_slowly() {
         (rejected, vec![0], Some(1)),
         (rejected, vec![1; 20], None),
         (rejected, vec![1, 3, 4], Some(3)),
-        (rejected, Vec::from_iter(4..100), Some(60)),
+        (rejected, (4..100).collect::<Vec<_>>(), Some(60)),
         (rejected, vec![1, 1000, 1001], None),
         ("The node was low on resource: memory.", vec![0, 1, 2], None),
     ] {

@@ -145,7 +145,13 @@ impl Configured<'_> {
 fn addresses(server: &Server, facts: &ClusterFacts, findings: &mut Findings) {
     if let Some(address) = server.virtual_ip.virtual_ip {
         let own = (server.address == address).then_some(&server.name);
-        let mut owners = Vec::from_iter(facts.machines.get(&address.into()).or(own).map(String::as_str));
+        let mut owners: Vec<_> = facts
+            .machines
+            .get(&address.into())
+            .or(own)
+            .map(String::as_str)
+            .into_iter()
+            .collect();
         owners.extend(
             server
                 .network

@@ -148,7 +148,11 @@ impl ClusterFile {
         }
         if let Some(own) = own {
             for (key, words) in &own.flags {
-                let entries = |flags| Vec::from_iter(values(flags, key).flat_map(|value| value.split(',')));
+                let entries = |flags| {
+                    values(flags, key)
+                        .flat_map(|value| value.split(','))
+                        .collect::<Vec<_>>()
+                };
                 let merged = Setting::named(key)
                     .and_then(|setting| setting.merge(&entries(&self.nodes), &entries(&own.flags)));
                 let merged = merged.map(|entries| vec![format!("--{key}={}", entries.join(","))]);

@@ -128,7 +128,7 @@ fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
-        Value::Array(items) => Vec::from_iter(items.iter().map(text)).join(","),
+        Value::Array(items) => items.iter().map(text).into_iter().collect::<Vec<_>>().join(","),
         Value::Object(taint) if taint.contains_key("effect") => {
             format!(
                 "{}={}:{}",
@@ -137,12 +137,12 @@ fn text(value: &Value) -> String {
                 text(&value["effect"])
             )
         }
-        Value::Object(entries) => Vec::from_iter(
-            entries
-                .iter()
-                .map(|(key, value)| format!("{key}={}", text(value))),
-        )
-        .join(","),
+        Value::Object(entries) => entries
+            .iter()
+            .map(|(key, value)| format!("{key}={}", text(value)))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(","),
         other => other.to_string(),
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<St
                 .as_scalar()
                 .and_then(|scalar| scalar.as_bool().or_else(|| scalar.text().parse().ok()));
             let is_set = is_set.ok_or_else(|| node.mismatch(key, "a boolean"))?;
-            return Ok(Vec::from_iter(is_set.then(|| format!("--{key}"))));
+            return Ok(is_set.then(|| format!("--{key}")).into_iter().collect::<Vec<_>>());
         }
         (Content::List(items), action) if items.len() == 1 || matches!(action, ArgAction::Append) => {
             &items[..]

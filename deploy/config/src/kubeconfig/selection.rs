@@ -124,7 +124,10 @@ impl Destination {
         let certificates = |pem: &str| {
             let bodies = pem.split("-----BEGIN CERTIFICATE-----").skip(1);
             let bodies = bodies.filter_map(|rest| rest.split('-').next());
-            Vec::from_iter(bodies.map(|body| String::from_iter(body.split_whitespace())))
+            bodies
+                .map(|body| body.split_whitespace().collect::<String>())
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         let trusted = certificates(&self.ca_pem);
         certificates(ca_pem).iter().any(|ca| trusted.contains(ca))
@@ -134,7 +137,7 @@ impl Destination {
 fn for_user() -> Vec<PathBuf> {
     let mut files = match named().and(std::env::var_os("KUBECONFIG")) {
         Some(list) => std::env::split_paths(&list).collect(),
-        None => Vec::from_iter(path()),
+        None => path().into_iter().collect::<Vec<_>>(),
     };
     files.retain(|file| file.try_exists().unwrap_or(true));
     files

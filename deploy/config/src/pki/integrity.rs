@@ -26,7 +26,11 @@ impl Pki {
     pub fn verify(&self, holders: &[Holder]) -> anyhow::Result<Vec<Holder>> {
         let mut keyless = Vec::new();
         for ca in ["ca", "store-ca"] {
-            let signed = Vec::from_iter(holders.iter().filter(|holder| holder.ca() == ca));
+            let signed: Vec<_> = holders
+                .iter()
+                .filter(|holder| holder.ca() == ca)
+                .into_iter()
+                .collect();
             if !signed.is_empty() {
                 let trusted = self.verify_authority(ca, COPY)?;
                 for holder in signed {

@@ -130,7 +130,12 @@ impl WayBack<'_> {
                 .context("a cluster with an external store can't be exported")?
                 .list()
                 .await?;
-            let names = Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ");
+            let names = members
+                .iter()
+                .map(|member| member.name.as_str())
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(", ");
             ensure!(
                 members.len() == 1,
                 "the store has the members {names}, so nothing was changed; run `trireme leave` on the others first"
@@ -247,7 +252,7 @@ impl WayBack<'_> {
         let words = ["snapshot", "restore"]
             .into_iter()
             .chain(flags.iter().map(String::as_str));
-        command::run(tool, &Vec::from_iter(words)).map(drop)
+        command::run(tool, &words.into_iter().collect::<Vec<_>>()).map(drop)
     }
 
     /// Makes this machine's etcd a member of the cluster at `first`, as `kubeadm join` does.

@@ -194,11 +194,11 @@ async fn others(
             .value("advertise-address")
             .map_or_else(|| rehearsed.settings.server.address.to_string(), str::to_owned);
         let others = rehearsed.api_servers.iter().filter(|address| **address != own);
-        return Ok(Vec::from_iter(others.cloned()).join(", "));
+        return Ok(others.cloned().into_iter().collect::<Vec<_>>().join(", "));
     };
     let own = etcd::peer_url(manifest)?;
     let members = etcd.members().await?;
     let others = members.iter().filter(|member| !etcd::has_url(member, own));
     let names = others.map(|member| format!("{} ({})", member.name, member.peer_ur_ls.join(",")));
-    Ok(Vec::from_iter(names).join(", "))
+    Ok(names.into_iter().collect::<Vec<_>>().join(", "))
 }

@@ -90,12 +90,12 @@ pub async fn verify(options: &Verify, open: Open) -> anyhow::Result<()> {
         );
     }
     ensure!(!results.is_empty(), "the bucket has no credentials");
-    let errors = Vec::from_iter(
-        results
-            .iter()
-            .filter_map(|result| result.as_ref().err())
-            .map(explain),
-    );
+    let errors: Vec<_> = results
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .map(explain)
+        .into_iter()
+        .collect();
     ensure!(errors.is_empty(), errors.join("\n"));
     Ok(())
 }

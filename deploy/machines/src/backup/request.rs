@@ -94,7 +94,7 @@ impl Request {
             Err(error) if error.is::<Damaged>() => None,
             present => present?.map(|present| present.passphrase),
         };
-        let mut passphrases = Vec::from_iter(present.into_iter().chain(self.key.clone()));
+        let mut passphrases: Vec<_> = present.into_iter().chain(self.key.clone()).collect();
         passphrases.dedup();
         super::source::claimant(access, passphrases).await
     }

@@ -224,7 +224,10 @@ impl<'a> Joining<'a> {
     /// Notes the files that this machine has before it joins.
     fn claim(&self) -> anyhow::Result<Ownership> {
         let server = (self.right != TokenRole::Node).then_some(Part::Server);
-        let parts = Vec::from_iter(server.into_iter().chain(self.has_node().then_some(Part::Agent)));
+        let parts: Vec<_> = server
+            .into_iter()
+            .chain(self.has_node().then_some(Part::Agent))
+            .collect();
         let ownership = Ownership::survey(&self.machine.directories, &parts)?;
         ownership.save()?;
         Ok(ownership)

@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn outage() -> Vec<anyhow::Error> {
-        Vec::from_iter((0..100).map(|_| anyhow!("no leader")))
+        (0..100).map(|_| anyhow!("no leader")).into_iter().collect()
     }
 
     #[tokio::test(start_paused = true)]

@@ -129,7 +129,7 @@ impl Cluster {
             .machines
             .iter()
             .filter(|machine| machine.deviates() && describes(file, machine.part));
-        let deviating = Vec::from_iter(deviating);
+        let deviating: Vec<_> = deviating.into_iter().collect();
         let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
         let mut lines = wanted.differences(state);
         lines.extend(
@@ -175,7 +175,7 @@ impl Cluster {
         if !changes {
             return wait(access, record, state, &absent).await.map(|_| others_change);
         }
-        let mut enforced = Vec::from_iter(deviating.iter().map(|machine| machine.part));
+        let mut enforced: Vec<_> = deviating.iter().map(|machine| machine.part).into_iter().collect();
         enforced.extend(file.has(Section::Servers).then_some(Part::Server));
         let next = wanted.write(record, &self.stored, &enforced).await?;
         let next = next.context("the cluster's settings have just changed; run the command again")?;

@@ -79,7 +79,7 @@ pub(super) async fn check(
     let running = servers
         .iter()
         .filter_map(|server| server.report.as_ref()?.running.as_ref());
-    let mut others = BTreeSet::from_iter(running.chain([present]).map(digest));
+    let mut others: BTreeSet<_> = running.chain([present]).map(digest).into_iter().collect();
     others.remove(&digest(wanted));
     if others.is_empty() {
         return Ok(());
@@ -88,10 +88,13 @@ pub(super) async fn check(
     let former = Contents::fetch(&record.admin).await?;
     // The cluster lacks a file that was edited on one server.
     // One that no server could start with has written nothing.
-    let old = Vec::from_iter(others.into_iter().filter_map(|digest| match digest {
-        Some(digest) => codec(pki, Some(former.get(digest)?)).ok(),
-        None => codec(pki, None).ok(),
-    }));
+    let old: Vec<_> = others
+        .into_iter()
+        .filter_map(|digest| match digest {
+            Some(digest) => codec(pki, Some(former.get(digest)?)).ok(),
+            None => codec(pki, None).ok(),
+        })
+        .collect();
     // Until its turn, a server goes on with its present keys. After a failed trial, it returns to them.
     let mut loses_key = false;
     let mut is_premature = false;

@@ -227,7 +227,7 @@ fn the_state_of_a_copy_has_no_way_back_to_the_original() {
     let original = state("servers: {virtual-ip: 10.0.0.9}\nnodes: {cloud-provider: external, max-pods: 50}");
     let copy = original.for_copy(Default::default());
     assert!(copy.servers.values.is_empty() && copy.fallback.values.is_empty());
-    assert_eq!(Vec::from_iter(copy.nodes.all.keys()), ["max-pods"]);
+    assert_eq!(copy.nodes.all.keys().collect::<Vec<_>>(), ["max-pods"]);
 }
 
 #[test]

@@ -74,8 +74,13 @@ impl Removals {
     }
 
     pub fn confirm(&self) -> anyhow::Result<()> {
-        let list =
-            |lines: &[String]| String::from_iter(lines.iter().map(|line| format!("\n  {}", printable(line))));
+        let list = |lines: &[String]| {
+            lines
+                .iter()
+                .map(|line| format!("\n  {}", printable(line)))
+                .into_iter()
+                .collect::<String>()
+        };
         // A question that goes into a file would wait forever.
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             ensure!(

@@ -88,7 +88,12 @@ pub(super) fn findings(wanted: &Wanted, present: Option<&State>, facts: &Facts) 
     all.include("nodes", check::for_all_nodes(&common.1).without(&known));
     let common_findings = review_node(&common, &NodeFacts::default());
     all.include("nodes", common_findings.clone());
-    for name in BTreeSet::from_iter(facts.nodes.keys().chain(wanted.nodes.machines.keys())) {
+    for name in facts
+        .nodes
+        .keys()
+        .chain(wanted.nodes.machines.keys())
+        .collect::<BTreeSet<_>>()
+    {
         let has_own = wanted.nodes.machines.contains_key(name)
             || present.is_some_and(|state| state.nodes.machines.contains_key(name));
         let own = has_own

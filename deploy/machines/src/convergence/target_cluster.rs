@@ -79,8 +79,8 @@ pub async fn name(store: &StoreClient, id: ClusterId) -> anyhow::Result<Option<S
 /// Lists the control plane, and then the other nodes.
 pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<Vec<Joined>> {
     let servers = records::current(&record.store).await?.into_iter();
-    let mut all = Vec::from_iter(servers.map(|server| {
-        Joined {
+    let mut all: Vec<_> = servers
+        .map(|server| Joined {
             name: server
                 .name
                 .strip_prefix(DEDICATED)
@@ -93,8 +93,9 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
             },
             has_node: nodes.iter().any(|node| node.name_any() == server.name),
             address: Some(server.address),
-        }
-    }));
+        })
+        .into_iter()
+        .collect();
     // A restored copy lists its original's nodes, without their addresses.
     let is_reachable = |node: &&Node| {
         node.status
@@ -105,12 +106,15 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
         .iter()
         .filter(is_reachable)
         .filter(|node| all.iter().all(|server| server.name != node.name_any()));
-    let workers = Vec::from_iter(workers.map(|node| Joined {
-        name: node.name_any(),
-        role: Role::Node,
-        has_node: true,
-        address: internal_address(node).map(str::to_owned),
-    }));
+    let workers: Vec<_> = workers
+        .map(|node| Joined {
+            name: node.name_any(),
+            role: Role::Node,
+            has_node: true,
+            address: internal_address(node).map(str::to_owned),
+        })
+        .into_iter()
+        .collect();
     all.extend(workers);
     Ok(all)
 }
@@ -192,7 +196,7 @@ impl ClusterKind {
                 .zip(machine.address.as_deref());
             Some(addresses.map(|(listed, own)| listed == own))
         };
-        let address_matches = Vec::from_iter(file.machines.iter().filter_map(compare));
+        let address_matches: Vec<_> = file.machines.iter().filter_map(compare).collect();
         self != Self::Real
             || file.machines.is_empty()
             || address_matches.contains(&Some(true))

@@ -61,7 +61,12 @@ impl Wanted {
         add("servers", changes(&state.servers.values, &self.servers.values));
         let (before, after) = (&state.nodes, &self.nodes);
         add("nodes", changes(&before.all, &after.all));
-        for name in BTreeSet::from_iter(before.machines.keys().chain(after.machines.keys())) {
+        for name in before
+            .machines
+            .keys()
+            .chain(after.machines.keys())
+            .collect::<BTreeSet<_>>()
+        {
             let listed = [before, after].map(|nodes| nodes.machines.get(name));
             let mut own = changes(&before.for_node(name), &after.for_node(name));
             own.retain(|change| {
@@ -78,7 +83,10 @@ impl Wanted {
     /// Describes how this differs from the state, with a line for each setting and file.
     pub fn differences(&self, state: &State) -> Vec<String> {
         let changes = self.changes(state).into_iter();
-        let mut lines = Vec::from_iter(changes.map(|(subject, change)| format!("{subject}: {change}")));
+        let mut lines: Vec<_> = changes
+            .map(|(subject, change)| format!("{subject}: {change}"))
+            .into_iter()
+            .collect();
         for (path, digest) in &self.servers.files {
             if state
                 .servers

@@ -114,7 +114,7 @@ impl NodeRollout {
     pub fn following(&self, state: &State, time: i64) -> Self {
         let mut next = self.clone();
         (next.revision, next.servers) = (state.revision, state.servers.clone());
-        let mut keys = BTreeSet::from_iter(self.servers.differences(&state.servers));
+        let mut keys: BTreeSet<_> = self.servers.differences(&state.servers).into_iter().collect();
         if state.nodes != self.nodes {
             let names = self.nodes.machines.keys().chain(state.nodes.machines.keys());
             let own = names.flat_map(|name| changes(&self.nodes.for_node(name), &state.nodes.for_node(name)));
@@ -183,7 +183,11 @@ impl NodeRollout {
                 return Step::Undo(self.failure(Some(&node.name), &failure.reason));
             }
         }
-        let behind = Vec::from_iter(nodes.iter().filter(|node| node.report.revision != revision));
+        let behind: Vec<_> = nodes
+            .iter()
+            .filter(|node| node.report.revision != revision)
+            .into_iter()
+            .collect();
         let mut awaited = behind.iter().filter(|node| node.health != Health::Lost);
         let is_checking =
             |node: &&Participant| node.report.checked.is_some_and(|checked| checked != revision);
@@ -215,7 +219,7 @@ impl NodeRollout {
             )
         };
         let tried = nodes.iter().filter(|node| self.tried.contains(&node.name));
-        let tried = Vec::from_iter(tried.map(change).chain([Values::new()]));
+        let tried: Vec<_> = tried.map(change).chain([Values::new()]).collect();
         let waits =
             |node: &&Participant| node.report.revision != revision && node.report.checked == Some(revision);
         let untried = |node: &&Participant| node.health != Health::Lost && !tried.contains(&change(node));

@@ -47,10 +47,11 @@ impl PendingUpgrade {
             return Ok(None);
         };
         let all = order.machines(&record.store, nodes).await?.into_iter();
-        let machines = Vec::from_iter(
-            all.filter(|machine| machine.outcome.is_none())
-                .map(|machine| machine.name),
-        );
+        let machines: Vec<_> = all
+            .filter(|machine| machine.outcome.is_none())
+            .map(|machine| machine.name)
+            .into_iter()
+            .collect();
         let sha256 = order.release.sha256;
         Ok((!machines.is_empty()).then_some(Self { sha256, machines }))
     }
@@ -158,7 +159,7 @@ impl Rollout {
         lines.extend(self.undone.iter().map(|failure| format!("  {}", undone(failure))));
         lines.extend(self.failed_upgrade.iter().map(|failure| format!("  {failure}")));
         lines.extend(self.pending_upgrade.iter().map(PendingUpgrade::line));
-        let mut machines = Vec::from_iter(&self.machines);
+        let mut machines: Vec<_> = self.machines.iter().collect();
         machines.sort_by_key(|machine| (machine.part, !machine.deviates()));
         let shown = machines
             .iter()
@@ -195,7 +196,12 @@ impl Rollout {
 
     /// Returns a warning if machines don't run with the cluster's settings, and aren't about to.
     pub fn problem(&self) -> Option<Problem> {
-        let deviating = Vec::from_iter(self.machines.iter().filter(|machine| machine.deviates()));
+        let deviating: Vec<_> = self
+            .machines
+            .iter()
+            .filter(|machine| machine.deviates())
+            .into_iter()
+            .collect();
         let evidence = deviating.iter().take(MAX_NODES);
         let evidence = evidence.map(|machine| format!("{}: {}", machine.title(), machine.state()));
         let cause = "Not all machines run with the cluster's settings.".to_owned();

@@ -116,11 +116,15 @@ pub fn agent_from(values: &Values, server: &Server) -> anyhow::Result<Agent> {
 /// Returns the flags that stand for the values of nodes.
 pub fn flags_of(values: &Values) -> Flags {
     let words = |key: &String, value| {
-        Vec::from_iter(entries(value).iter().map(|entry| match entry {
-            Value::Bool(true) => format!("--{key}"),
-            Value::String(text) => format!("--{key}={text}"),
-            number => format!("--{key}={number}"),
-        }))
+        entries(value)
+            .iter()
+            .map(|entry| match entry {
+                Value::Bool(true) => format!("--{key}"),
+                Value::String(text) => format!("--{key}={text}"),
+                number => format!("--{key}={number}"),
+            })
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     values
         .iter()

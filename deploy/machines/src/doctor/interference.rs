@@ -18,7 +18,11 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
         return Vec::new();
     };
     let read = |path: &str| fs::read_to_string(path).ok();
-    let mut findings = Vec::from_iter(read("/sys/fs/selinux/enforce").as_deref().map(selinux));
+    let mut findings: Vec<_> = read("/sys/fs/selinux/enforce")
+        .as_deref()
+        .map(selinux)
+        .into_iter()
+        .collect();
     if node.runtime.container_runtime_endpoint.is_none()
         && read("/sys/module/apparmor/parameters/enabled").is_some_and(|enabled| enabled.trim() == "Y")
     {
@@ -78,7 +82,11 @@ fn network_manager(configuration: Option<&str>) -> Finding {
     let lists = configuration
         .lines()
         .filter_map(|line| line.strip_prefix("unmanaged-devices="));
-    let unmanaged = Vec::from_iter(lists.flat_map(|list| list.split([',', ';'])).map(str::trim));
+    let unmanaged: Vec<_> = lists
+        .flat_map(|list| list.split([',', ';']))
+        .map(str::trim)
+        .into_iter()
+        .collect();
     let covers = |pattern: &str, device: &str| {
         pattern
             .strip_suffix('*')

@@ -117,10 +117,14 @@ fn check_optional_parts(
         wanted.extend(tunnels.map(|port| ("the pod network", Ipv4Addr::UNSPECIFIED, port)));
     }
     wanted.retain(|(_, address, (port, kind))| is_busy((*address, *port).into(), kind));
-    Vec::from_iter(wanted.into_iter().map(|(what, _, (port, kind))| {
-        let message = format!("another program has the port {port}/{kind}, which {what} needs");
-        PORTS.warning(message, "stop it; `ss -lntup` shows which one")
-    }))
+    wanted
+        .into_iter()
+        .map(|(what, _, (port, kind))| {
+            let message = format!("another program has the port {port}/{kind}, which {what} needs");
+            PORTS.warning(message, "stop it; `ss -lntup` shows which one")
+        })
+        .into_iter()
+        .collect()
 }
 
 fn is_busy(at: SocketAddr, protocol: &str) -> bool {
@@ -194,7 +198,11 @@ mod tests {
         let words = findings
             .iter()
             .flat_map(|finding| finding.message.split([' ', ',']));
-        Vec::from_iter(words.filter(|word| word.contains('/'))).join(" ")
+        words
+            .filter(|word| word.contains('/'))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]

@@ -87,8 +87,19 @@ fn judge(missing: &[&Program]) -> Finding {
     if missing.is_empty() {
         return PROGRAMS.ok("all that nodes need are installed");
     }
-    let names = Vec::from_iter(missing.iter().map(ToString::to_string)).join(", ");
-    let repair = distribution().installation(&Vec::from_iter(missing.iter().map(|program| program.package)));
+    let names = missing
+        .iter()
+        .map(ToString::to_string)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(", ");
+    let repair = distribution().installation(
+        &missing
+            .iter()
+            .map(|program| program.package)
+            .into_iter()
+            .collect::<Vec<_>>(),
+    );
     match missing
         .iter()
         .map(|program| program.loss)
@@ -133,7 +144,11 @@ mod tests {
 
     #[test]
     fn one_command_installs_all_that_is_missing() {
-        let missing = Vec::from_iter(PROGRAMS.iter().filter(|program| program.need == Need::OwnRuntime));
+        let missing: Vec<_> = PROGRAMS
+            .iter()
+            .filter(|program| program.need == Need::OwnRuntime)
+            .into_iter()
+            .collect();
         let finding = judge(&missing);
         assert_eq!(
             (finding.verdict, &*finding.message),
@@ -144,7 +159,11 @@ mod tests {
 
     #[test]
     fn a_node_without_the_bandwidth_plugin_starts_with_a_warning() {
-        let missing = Vec::from_iter(PROGRAMS.iter().filter(|program| program.name == "bandwidth"));
+        let missing: Vec<_> = PROGRAMS
+            .iter()
+            .filter(|program| program.name == "bandwidth")
+            .into_iter()
+            .collect();
         assert_eq!(judge(&missing).verdict, Verdict::Warning);
     }
 }

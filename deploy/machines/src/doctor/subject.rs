@@ -83,7 +83,10 @@ impl Subject {
 
     /// Returns the default listen address of a new API server, or none if the machine isn't a server.
     pub fn default_listen(is_server: bool) -> Vec<SocketAddr> {
-        Vec::from_iter(is_server.then_some((Ipv4Addr::UNSPECIFIED, API_PORT).into()))
+        is_server
+            .then_some((Ipv4Addr::UNSPECIFIED, API_PORT).into())
+            .into_iter()
+            .collect()
     }
 
     /// Adds the store members with these client addresses to the endpoints that this machine must

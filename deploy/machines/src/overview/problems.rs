@@ -95,7 +95,7 @@ impl Overview {
             own.push(failure(
                 "leader",
                 cause,
-                Vec::from_iter(leader.message.clone()),
+                leader.message.clone().into_iter().collect::<Vec<_>>(),
                 remedy,
             ));
         }
@@ -126,7 +126,7 @@ impl Overview {
             .iter()
             .filter(|member| !member.healthy && !member.was_skipped);
         let failing = failing.map(|member| evidence(&member.endpoint, member.message.as_deref()));
-        let evidence = Vec::from_iter(failing.chain(self.alarms.iter().cloned()));
+        let evidence: Vec<_> = failing.chain(self.alarms.iter().cloned()).collect();
         let is_explained = self.diagnosis.problems.iter().any(|other| other.rule == "quorum");
         let cause = "A member of the store doesn't work.".to_owned();
         (!evidence.is_empty() && !is_explained).then(|| failure("store", cause, evidence, ON_ITS_MACHINE))

@@ -43,10 +43,13 @@ pub(super) async fn measure(access: &Access, overview: &Overview) -> Vec<RoundTr
         let one_way =
             |from: usize, to: usize| mean_ms(first[from].as_ref()?, later[from].as_ref()?, &members[to].id);
         let all = (0..members.len()).flat_map(|a| (a + 1..members.len()).map(move |b| (a, b)));
-        pairs = Vec::from_iter(all.map(|(a, b)| RoundTrip {
-            between: [members[a].name.clone(), members[b].name.clone()],
-            ms: one_way(a, b).into_iter().chain(one_way(b, a)).reduce(f64::min),
-        }));
+        pairs = all
+            .map(|(a, b)| RoundTrip {
+                between: [members[a].name.clone(), members[b].name.clone()],
+                ms: one_way(a, b).into_iter().chain(one_way(b, a)).reduce(f64::min),
+            })
+            .into_iter()
+            .collect::<Vec<_>>();
         if pairs.iter().all(|pair| pair.ms.is_some()) || later.contains(&None) {
             break;
         }

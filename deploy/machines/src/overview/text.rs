@@ -35,9 +35,13 @@ impl Overview {
         let unlisted = (self.unlisted_server.as_ref())
             .map(|address| format!("this server: {address} is NOT PART OF THE CLUSTER. {AFTER_REMOVAL}"));
         [
-            Vec::from_iter(unlisted),
+            unlisted.into_iter().collect::<Vec<_>>(),
             section(Section::Store, "store", self.store_lines()),
-            Vec::from_iter(self.topology.as_ref().map(topology_line)),
+            self.topology
+                .as_ref()
+                .map(topology_line)
+                .into_iter()
+                .collect::<Vec<_>>(),
             section(Section::Servers, "API servers", self.server_lines()),
             section(Section::Leaders, "scheduler and controllers", leaders),
             section(Section::Nodes, "nodes", self.node_lines()),
@@ -50,15 +54,19 @@ impl Overview {
                     .flat_map(|settings| settings.lines(|machine| self.is_machine_ready(machine)))
                     .collect(),
             ),
-            Vec::from_iter(self.identity.iter().map(|identity| format!("id: {identity}"))),
-            Vec::from_iter(disabled),
-            Vec::from_iter(certificate),
+            self.identity
+                .iter()
+                .map(|identity| format!("id: {identity}"))
+                .into_iter()
+                .collect::<Vec<_>>(),
+            disabled.into_iter().collect::<Vec<_>>(),
+            certificate.into_iter().collect::<Vec<_>>(),
             section(Section::LastBackup, "last backup", vec![backup]),
-            Vec::from_iter(
-                self.backup_schedule
-                    .iter()
-                    .map(|schedule| format!("backups: {schedule}")),
-            ),
+            self.backup_schedule
+                .iter()
+                .map(|schedule| format!("backups: {schedule}"))
+                .into_iter()
+                .collect::<Vec<_>>(),
             problem_lines(&self.diagnosis, self.diagnosed),
         ]
         .iter()
@@ -199,7 +207,14 @@ fn region_lines(region: &Region) -> [String; 2] {
         Some(false) => "the cluster DOESN'T survive its loss",
         None => "unknown whether the cluster survives its loss",
     };
-    let zones = match Vec::from_iter(region.zones.iter().cloned()).join(", ") {
+    let zones = match region
+        .zones
+        .iter()
+        .cloned()
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(", ")
+    {
         none if none.is_empty() => none,
         zones => format!(" ({zones})"),
     };

@@ -117,7 +117,7 @@ pub(super) async fn run(env: &Env, server: &Server, admin: &kube::Client, subjec
         .pods
         .iter()
         .map(|(namespace, name)| admits_a_copy(admin, namespace, name));
-    let replaced = join_all(Vec::from_iter(replacing)).await;
+    let replaced = join_all(replacing.into_iter().collect::<Vec<_>>()).await;
     for ((namespace, name), result) in subjects.pods.iter().zip(replaced) {
         note(
             &format!("the pod {namespace}/{name} couldn't be replaced"),

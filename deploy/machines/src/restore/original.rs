@@ -42,7 +42,10 @@ pub async fn check(
         Vec::new()
     };
     let others = others(server, was_server, members);
-    let mut remarks = Vec::from_iter((!others.is_empty()).then(|| REJOIN.to_owned()));
+    let mut remarks: Vec<_> = (!others.is_empty())
+        .then(|| REJOIN.to_owned())
+        .into_iter()
+        .collect();
     let stops_original = refuse_if_quorum(env, staged_keys, server, &others, may_replace).await?
         || was_server && plan.tie == Tie::Member;
     if !is_successor {

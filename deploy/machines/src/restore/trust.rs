@@ -122,7 +122,7 @@ mod tests {
         let mut copy = renewed(original.clone(), 0);
         assert!(is_intact(&copy) && !overlaps(&copy, &original));
         copy.retain(|name, text| original[name] == *text);
-        assert_eq!(Vec::from_iter(copy.keys()), ["encryption.key"]);
+        assert_eq!(copy.keys().collect::<Vec<_>>(), ["encryption.key"]);
     }
 
     #[test]

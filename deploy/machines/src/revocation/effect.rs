@@ -76,11 +76,12 @@ pub(super) fn describe(user: &str, mentions: &[Mention]) -> String {
         similar.partition(|one| one.subject.kind == "User" && one.subject.name == user);
     if !own.is_empty() {
         // The name of a binding may have control characters.
-        let objects = Vec::from_iter(
-            own.iter()
-                .take(SHOWN)
-                .map(|one| one.object.escape_debug().to_string()),
-        );
+        let objects: Vec<_> = own
+            .iter()
+            .take(SHOWN)
+            .map(|one| one.object.escape_debug().to_string())
+            .into_iter()
+            .collect();
         let more = if own.len() > SHOWN { " and more" } else { "" };
         return format!(
             "{user} is named in {}{more}. Bindings stay, so a token or a new certificate has the same rights",

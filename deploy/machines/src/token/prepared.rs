@@ -38,7 +38,16 @@ impl Token {
         let mut signers = all.iter().filter_map(Self::signer);
         let signer = signers.find(|signer| hex::encode(signer.public_key()) == self.authority)?;
         let signature = signer.sign(authority_hash.as_bytes());
-        Some(Vec::from_iter(signature.as_ref().chunks(PROOF_BYTES).map(hex::encode)).join(".") + DOMAIN)
+        Some(
+            signature
+                .as_ref()
+                .chunks(PROOF_BYTES)
+                .map(hex::encode)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(".")
+                + DOMAIN,
+        )
     }
 
     /// Whether `name` is this token's [proof](Self::proof) for the CA with this hash.

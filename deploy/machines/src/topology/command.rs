@@ -107,7 +107,12 @@ pub fn watch(connect: Connect<'_>, to: StoreKind) -> LocalBoxFuture<'_, anyhow::
             anyhow::Ok((view.step(to)?, view))
         };
         let (mut step, mut view) = until(STEP_TIMEOUT, &look).await.context(goes_on)?;
-        let former = Vec::from_iter(view.census.dedicated().map(|member| member.name.clone()));
+        let former: Vec<_> = view
+            .census
+            .dedicated()
+            .map(|member| member.name.clone())
+            .into_iter()
+            .collect();
         while let Some(present) = step {
             let done = until(STEP_TIMEOUT, async || {
                 let (next, view) = look().await?;
@@ -126,7 +131,13 @@ pub fn watch(connect: Connect<'_>, to: StoreKind) -> LocalBoxFuture<'_, anyhow::
         if view.record.topology.store != to {
             bail!("another command has reversed or ended the move");
         }
-        let members = Vec::from_iter(view.census.members.iter().map(|member| member.name.clone()));
+        let members: Vec<_> = view
+            .census
+            .members
+            .iter()
+            .map(|member| member.name.clone())
+            .into_iter()
+            .collect();
         let working = view.census.members.iter().filter(|member| member.works).count();
         steps.finish(&format!(
             "the store is {to}: {working} of {} members are healthy, and {} more may fail",

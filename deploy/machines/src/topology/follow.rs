@@ -214,7 +214,14 @@ impl Follower<'_> {
             .store_members(self.env)?
             .ensure(&next.peer_url())
             .await?;
-        members::remember(pki, &Vec::from_iter(listed.iter().map(KnownMember::from)))?;
+        members::remember(
+            pki,
+            &listed
+                .iter()
+                .map(KnownMember::from)
+                .into_iter()
+                .collect::<Vec<_>>(),
+        )?;
         write_config(pki, Part::Server, &next)?;
         tracing::info!("the store moves to the servers, so this one restarts with a member");
         Ok(Restart)
@@ -225,7 +232,13 @@ impl Follower<'_> {
         tracing::info!("the store moves to its own machines, so this server's member leaves it");
         let store = server.store_members(env)?;
         // The saved list is where this server will look for the store.
-        let listed = Vec::from_iter(store.list().await?.iter().map(KnownMember::from));
+        let listed: Vec<_> = store
+            .list()
+            .await?
+            .iter()
+            .map(KnownMember::from)
+            .into_iter()
+            .collect();
         members::remember(&server.keys.pki, &listed)?;
         files::write(&moving(&server.keys.pki), b"", files::PUBLIC)?;
         // A machine whose record has a member would leave the cluster with it.
@@ -256,7 +269,7 @@ async fn check_own_api_server(env: &Env, server: &Server, census: &Census) -> an
     let health: Value = bounded(client.request(request)).await?;
     let members = health["members"].as_array().into_iter().flatten();
     let used = members.filter(|member| member["endpoint"].is_string());
-    let used = Vec::from_iter(used.filter_map(|member| member["peer"].as_str()));
+    let used: Vec<_> = used.filter_map(|member| member["peer"].as_str()).collect();
     match census
         .dedicated()
         .find(|member| !used.contains(&&*member.address))

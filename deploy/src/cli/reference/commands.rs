@@ -33,7 +33,11 @@ struct Page {
 pub fn page(program: &Command) -> Vec<String> {
     let mut page = Page::default();
     let index = GROUPS.map(|(heading, names)| {
-        let links = Vec::from_iter(names.iter().map(|name| format!("[`{name}`](#trireme-{name})")));
+        let links: Vec<_> = names
+            .iter()
+            .map(|name| format!("[`{name}`](#trireme-{name})"))
+            .into_iter()
+            .collect();
         row(&[heading, &links.join(", ")])
     });
     page.blocks
@@ -53,7 +57,7 @@ pub fn page(program: &Command) -> Vec<String> {
     });
     page.blocks.extend([
         ALIASES_INTRODUCTION.to_owned(),
-        table(&["alias", "command"], &Vec::from_iter(aliases)),
+        table(&["alias", "command"], &aliases.into_iter().collect::<Vec<_>>()),
     ]);
     page.blocks
 }

@@ -33,7 +33,10 @@ pub fn page(program: &Command) -> Vec<String> {
     let readers = crate::cli::tests::all(program, "")
         .into_iter()
         .filter(|(_, command)| has_flag(command, "config"));
-    let mut links = Vec::from_iter(readers.map(|(path, _)| link("commands.md", &path)));
+    let mut links: Vec<_> = readers
+        .map(|(path, _)| link("commands.md", &path))
+        .into_iter()
+        .collect();
     links.sort();
     let mut blocks = vec![
         INTRODUCTION.to_owned(),
@@ -47,7 +50,10 @@ pub fn page(program: &Command) -> Vec<String> {
                 .into_iter()
                 .filter(|flag| flag.get_long() != Some("config"));
             blocks.extend(group.heading.map(|heading| format!("### {heading} ({role})")));
-            blocks.push(table(&COLUMNS, &Vec::from_iter(keys.map(flag_row))));
+            blocks.push(table(
+                &COLUMNS,
+                &keys.map(flag_row).into_iter().collect::<Vec<_>>(),
+            ));
         }
     }
     blocks.push(CLUSTER_FILE.to_owned());
@@ -58,7 +64,11 @@ pub fn page(program: &Command) -> Vec<String> {
 /// Describes a map of the cluster file, and then the maps in it.
 fn section(program: &Command, schema: &Value, prefix: &str) -> Vec<String> {
     // The order of a JSON map depends on the features of serde_json.
-    let properties = BTreeMap::from_iter(schema["properties"].as_object().expect("a map"));
+    let properties: BTreeMap<_, _> = schema["properties"]
+        .as_object()
+        .expect("a map")
+        .into_iter()
+        .collect();
     let mut rows = Vec::new();
     let mut shared: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut nested = Vec::new();
@@ -84,7 +94,10 @@ fn section(program: &Command, schema: &Value, prefix: &str) -> Vec<String> {
             nested.extend(section(program, inner, &format!("{prefix}{key}.")));
         }
     }
-    let mut blocks = Vec::from_iter((!rows.is_empty()).then(|| table(&COLUMNS, &rows)));
+    let mut blocks: Vec<_> = (!rows.is_empty())
+        .then(|| table(&COLUMNS, &rows))
+        .into_iter()
+        .collect();
     for (role, keys) in shared {
         blocks.push(format!(
             "Keys shared with [`{role}.yaml`](#{role}yaml): {}.",
@@ -154,7 +167,12 @@ fn value_type(property: &Value) -> String {
         return literal(value);
     }
     if let Some(values) = property["enum"].as_array() {
-        return Vec::from_iter(values.iter().map(literal)).join(", ");
+        return values
+            .iter()
+            .map(literal)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
     }
     match property["type"].as_str().or(property["type"][0].as_str()) {
         Some("object") => "map".to_owned(),

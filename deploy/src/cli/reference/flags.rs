@@ -33,14 +33,17 @@ impl Description {
         let defaults = flag.get_default_values();
         if flag.get_action().takes_values() && !defaults.is_empty() {
             let defaults = defaults.iter().map(|value| code(&value.to_string_lossy()));
-            description.default = Vec::from_iter(defaults).join(", ");
+            description.default = defaults.into_iter().collect::<Vec<_>>().join(", ");
         }
         let values = flag.get_possible_values();
         let visible = values.iter().filter(|value| !value.is_hide_set());
-        let values = Vec::from_iter(visible.map(|value| match value.get_help() {
-            Some(help) => format!("`{}` ({})", value.get_name(), escape(&help.to_string())),
-            None => code(value.get_name()),
-        }));
+        let values: Vec<_> = visible
+            .map(|value| match value.get_help() {
+                Some(help) => format!("`{}` ({})", value.get_name(), escape(&help.to_string())),
+                None => code(value.get_name()),
+            })
+            .into_iter()
+            .collect();
         if !values.is_empty() {
             description.text += &format!(" Values: {}.", values.join(", "));
         }
@@ -60,9 +63,13 @@ pub fn help(flag: &Arg) -> String {
 
 /// Returns the visible arguments, except for `--help` and `--version`.
 pub fn groups(command: &Command) -> Vec<Group<'_>> {
-    let mut flags = Vec::from_iter(command.get_arguments().filter(|flag| {
-        !flag.is_hide_set() && !matches!(flag.get_action(), ArgAction::Help | ArgAction::Version)
-    }));
+    let mut flags: Vec<_> = command
+        .get_arguments()
+        .filter(|flag| {
+            !flag.is_hide_set() && !matches!(flag.get_action(), ArgAction::Help | ArgAction::Version)
+        })
+        .into_iter()
+        .collect();
     flags.sort_by_key(|flag| !flag.is_positional());
     // The flags of a heading are adjacent: see `headings::add`.
     let chunks = flags.chunk_by(|a, b| a.get_help_heading() == b.get_help_heading());

@@ -40,11 +40,11 @@ pub fn link(page: &str, path: &str) -> String {
 
 /// Returns a table row. A pipe needs an escape there, even in a code span.
 pub fn row(cells: &[&str]) -> String {
-    let cells = Vec::from_iter(
-        cells
-            .iter()
-            .map(|cell| cell.replace('|', "\\|").replace('\n', " ")),
-    );
+    let cells: Vec<_> = cells
+        .iter()
+        .map(|cell| cell.replace('|', "\\|").replace('\n', " "))
+        .into_iter()
+        .collect();
     format!("| {} |", cells.join(" | "))
 }
 

@@ -63,10 +63,13 @@ impl Links {
 
 /// `samples` begins with the newest.
 fn quality(samples: &VecDeque<Sample>) -> Quality {
-    let times = Vec::from_iter(samples.iter().filter_map(|sample| match sample {
-        Sample::RoundTrip(time) => Some(*time),
-        Sample::Busy | Sample::Failed => None,
-    }));
+    let times: Vec<_> = samples
+        .iter()
+        .filter_map(|sample| match sample {
+            Sample::RoundTrip(time) => Some(*time),
+            Sample::Busy | Sample::Failed => None,
+        })
+        .collect();
     let limit = times.iter().min().map_or(MARGIN, |least| *least * 3 / 2 + MARGIN);
     let late = times.iter().filter(|time| **time > limit).count();
     let runs = times.split(|time| *time <= limit).filter(|run| !run.is_empty());

@@ -73,7 +73,7 @@ mod tests {
             rounds.open();
             rounds.begin_request(MemberId(2))
         });
-        assert_eq!(Vec::from_iter(sent), [1, 2, 3, 4].map(Round));
+        assert_eq!(sent.into_iter().collect::<Vec<_>>(), [1, 2, 3, 4].map(Round));
         assert_eq!(rounds.end_request(MemberId(2)), Some(Round(100)));
         assert_eq!(rounds.end_request(MemberId(2)), None);
     }

@@ -146,7 +146,7 @@ mod tests {
     fn a_busy_range_gets_every_revision_in_bounded_pages() {
         let pages = searches(&index(5000, &[]), "busy", 7, 5000).expect("kept");
         assert!(pages.iter().all(|page| page.len() as i64 <= FOUND));
-        assert_eq!(pages.concat(), Vec::from_iter(7..=5000));
+        assert_eq!(pages.concat(), (7..=5000).collect::<Vec<_>>());
     }
 
     #[test]
@@ -156,6 +156,6 @@ mod tests {
         assert!(oldest > 0);
         assert_eq!(searches(&index, "busy", oldest, 200_000), None);
         let kept = searches(&index, "busy", oldest + 1, 200_000).expect("kept");
-        assert_eq!(kept.concat(), Vec::from_iter(oldest + 1..=200_000));
+        assert_eq!(kept.concat(), (oldest + 1..=200_000).collect::<Vec<_>>());
     }
 }

@@ -599,7 +599,7 @@ impl World {
         let view = self.engine.view();
         let state = &self.history[revision as usize - 1];
         let mut start = vec![0];
-        for (number, keys) in Vec::from_iter(state.keys()).chunks(2).enumerate() {
+        for (number, keys) in state.keys().collect::<Vec<_>>().chunks(2).enumerate() {
             let request = RangeRequest {
                 key: start.into(),
                 range_end: Bytes::from_static(&[0]),

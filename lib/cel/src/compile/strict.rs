@@ -12,7 +12,10 @@ use crate::types::Type;
 pub(super) fn check(env: &Env, source: &str, root: &Node) -> Vec<Issue> {
     let lexemes = lex(source).into_iter().flatten();
     let quoted = lexemes.filter(|lexeme| matches!(lexeme.token, Token::Quoted(_)));
-    let mut issues = Vec::from_iter(quoted.map(|lexeme| Issue::new(lexeme.at, "unsupported syntax: '`'")));
+    let mut issues: Vec<_> = quoted
+        .map(|lexeme| Issue::new(lexeme.at, "unsupported syntax: '`'"))
+        .into_iter()
+        .collect();
     visit(env, root, false, &mut issues);
     issues
 }
@@ -86,7 +89,10 @@ fn for_call(env: &Env, node: &Node, call: &Call) -> Option<Issue> {
                 return None;
             };
             let arguments = items.iter().map(|item| &item.value);
-            let types = Vec::from_iter(arguments.map(|node| unprintable(node).unwrap_or(&node.ty)));
+            let types: Vec<_> = arguments
+                .map(|node| unprintable(node).unwrap_or(&node.ty))
+                .into_iter()
+                .collect();
             check_format(text(call.target.as_ref()?)?, &types)
                 .err()?
                 .to_string()

@@ -124,12 +124,12 @@ mod tests {
         let reserved = r#"{"$serde_json::private::RawValue":1}"#;
         let values = ["-1.50", "null", r#""é\"],""#, "[ 1, {} ]", reserved, "true"];
         let list = format!(" [{} ]\n", values.join(" , "));
-        assert_eq!(Vec::from_iter(items(&list).unwrap()), values);
+        assert_eq!(items(&list).unwrap().into_iter().collect::<Vec<_>>(), values);
         for value in values {
             let object = format!(r#"{{"a":0,"\u0061" : {value},"b":{value}}}"#);
             assert_eq!([member(&object, "a"), member(&object, "b")], [Some(value); 2]);
             assert_eq!(
-                Vec::from_iter(members(&object).unwrap().into_values()),
+                members(&object).unwrap().into_values().collect::<Vec<_>>(),
                 [value; 2]
             );
         }

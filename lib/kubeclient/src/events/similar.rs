@@ -146,7 +146,10 @@ mod tests {
         let record = recorder();
         let normal = async |numbers, seconds| record(EventKind::Normal, None, numbers, seconds).await;
         let combined = |number| format!("(combined from similar events): pod {number}");
-        let mut expected = Vec::from_iter((0..9).map(|number| (Method::POST, 1, format!("pod {number}"))));
+        let mut expected: Vec<_> = (0..9)
+            .map(|number| (Method::POST, 1, format!("pod {number}")))
+            .into_iter()
+            .collect();
         expected.push((Method::POST, 21, combined(29)));
         assert_eq!(normal(0..30, 2).await, expected);
         assert_eq!(normal(30..32, 2).await, [(Method::PATCH, 23, combined(31))]);

@@ -216,9 +216,9 @@ mod tests {
     #[test]
     fn indexes_and_subscribers_follow_the_changes_of_compact_objects() {
         let writer = filled("a");
-        let index = writer
-            .store()
-            .index("uid", |map| Vec::from_iter(map.metadata.uid.clone()));
+        let index = writer.store().index("uid", |map| {
+            map.metadata.uid.clone().into_iter().collect::<Vec<_>>()
+        });
         let mut changes = writer.store().subscribe();
         assert_eq!(std::iter::from_fn(|| changes.try_recv()).count(), 50);
         writer.apply(map(0, "b"));
@@ -256,7 +256,10 @@ mod tests {
             writer.apply(map);
         }
         let portions: Vec<_> = writer.store().peek_namespace("a", 4).collect();
-        assert_eq!(Vec::from_iter(portions.iter().map(Vec::len)), [4, 4, 2]);
+        assert_eq!(
+            portions.iter().map(Vec::len).into_iter().collect::<Vec<_>>(),
+            [4, 4, 2]
+        );
         assert!(portions.iter().flatten().all(|map| Arc::strong_count(map) == 1));
         assert_eq!(portions.concat(), writer.store().list_namespace("a"));
     }

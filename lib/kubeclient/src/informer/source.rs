@@ -218,7 +218,14 @@ impl Source {
 /// Tells the server that it may leave out the objects of other namespaces.
 fn narrowed(mut request: Request<Vec<u8>>, namespaces: &Namespaces) -> Request<Vec<u8>> {
     if let Namespaces::Only(names) = namespaces
-        && let Ok(value) = HeaderValue::from_str(&Vec::from_iter(names.iter().map(String::as_str)).join(","))
+        && let Ok(value) = HeaderValue::from_str(
+            &names
+                .iter()
+                .map(String::as_str)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(","),
+        )
         && value.len() <= MAX_NAMESPACES_BYTES
     {
         request.headers_mut().insert(NAMESPACES, value);

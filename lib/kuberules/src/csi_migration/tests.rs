@@ -106,7 +106,7 @@ fn zones_are_required_under_the_keys_of_the_driver() {
         let all = wanted
             .iter()
             .map(|(key, values)| json!({"key": key, "operator": "In", "values": values}));
-        json!({"required": {"nodeSelectorTerms": [{"matchExpressions": Vec::from_iter(all)}]}})
+        json!({"required": {"nodeSelectorTerms": [{"matchExpressions": all.into_iter().collect::<Vec<_>>()}]}})
     };
     let translated = |source: &str, labels: Value, affinity: Value| {
         let source = json!({source: {}, "nodeAffinity": affinity});

@@ -89,7 +89,7 @@ impl CustomNames {
     fn is_endless(&self, first: &Entry, domain: &str) -> bool {
         let mut chain = std::iter::successors(Some(first), |entry| match entry {
             Entry::Alias(target) if !is_within(target, domain) => {
-                self.find(&Vec::from_iter(target.split('.')))
+                self.find(&target.split('.').collect::<Vec<_>>())
             }
             _ => None,
         });
@@ -111,7 +111,12 @@ impl CustomNames {
 
 /// Returns the number and the words of each line that has more than a comment.
 fn lines<'a>(data: &'a BTreeMap<String, String>, key: &str) -> impl Iterator<Item = (usize, Vec<&'a str>)> {
-    let words = |line: &'a str| Vec::from_iter(line.split('#').take(1).flat_map(str::split_whitespace));
+    let words = |line: &'a str| {
+        line.split('#')
+            .take(1)
+            .flat_map(str::split_whitespace)
+            .collect::<Vec<_>>()
+    };
     let text = data.get(key).map_or("", String::as_str);
     (1..)
         .zip(text.lines().map(words))

@@ -252,7 +252,9 @@ fn every_list_has_its_items_in_the_second_field() {
     let lists = crate::builtin()
         .types()
         .filter(|(_, def)| def.kinds.iter().any(|kind| kind.kind.ends_with("List")));
-    let numbers = Vec::from_iter(lists.filter_map(|(_, def)| Some(def.field("items")?.number)));
+    let numbers: Vec<_> = lists
+        .filter_map(|(_, def)| Some(def.field("items")?.number))
+        .collect();
     assert!(
         numbers.len() > 50 && numbers.iter().all(|number| *number == 2),
         "{numbers:?}"

@@ -276,7 +276,7 @@ fn as_root_what_iproute2_has_made_is_listed() {
         assert_eq!((vx.mtu, vx.is_up, bridge.is_up), (1350, true, false));
         assert_eq!(vx.mac.unwrap().to_string(), "02:74:0a:00:00:01");
         assert_eq!(
-            Vec::from_iter(vx.subnets()),
+            vx.subnets().into_iter().collect::<Vec<_>>(),
             ["10.8.0.1/32", "fd00:7::1/64"].map(net)
         );
         assert_eq!((link("port").master, vx.master), (Some(bridge.index), None));
@@ -288,9 +288,15 @@ fn as_root_what_iproute2_has_made_is_listed() {
             .addresses
             .iter()
             .map(|address| address.lifetime.is_some());
-        assert_eq!(Vec::from_iter(expires), [false, true]);
+        assert_eq!(expires.into_iter().collect::<Vec<_>>(), [false, true]);
 
-        let mut routes = Vec::from_iter(kernel.routes(Some(177)).unwrap().iter().map(Route::to_string));
+        let mut routes: Vec<_> = kernel
+            .routes(Some(177))
+            .unwrap()
+            .iter()
+            .map(Route::to_string)
+            .into_iter()
+            .collect();
         routes.sort();
         let expected = [
             "0.0.0.0/0 via 10.0.0.9 dev eth0 proto 177",
@@ -412,9 +418,14 @@ fn notified(protocol: u32, groups: &[u32], script: &str) -> Vec<Event> {
             socket.add_membership(*group).unwrap();
         }
         sh(script);
-        Vec::from_iter(std::iter::from_fn(|| Some(socket.recv_from_full().ok()?.0)))
+        std::iter::from_fn(|| Some(socket.recv_from_full().ok()?.0))
+            .into_iter()
+            .collect::<Vec<_>>()
     });
-    assert_eq!(Vec::from_iter(events(&datagrams[0][..20])), [Event::Unreadable]);
+    assert_eq!(
+        events(&datagrams[0][..20]).into_iter().collect::<Vec<_>>(),
+        [Event::Unreadable]
+    );
     datagrams.iter().flat_map(|datagram| events(datagram)).collect()
 }
 
@@ -450,7 +461,10 @@ fn as_root_notifications_are_decoded() {
             other => panic!("{other:?}"),
         });
     assert_eq!(
-        Vec::from_iter(changes.filter(|change| *change != TableChange::Other)),
+        changes
+            .filter(|change| *change != TableChange::Other)
+            .into_iter()
+            .collect::<Vec<_>>(),
         [
             TableChange::Elements,
             TableChange::RuleDeleted { chain: "c".into() },

@@ -44,10 +44,10 @@ fn open() -> (Offer, Calls, Shortcut) {
         offer.token(&HeaderMap::new(), |_| panic!("nobody has asked")),
         None
     );
-    let token = offer.token(&HeaderMap::from_iter([(HEADER, ASK)]), |opened| {
+    let token = offer.token(&[(HEADER, ASK)].into_iter().collect::<HeaderMap>(), |opened| {
         calls = Some(opened)
     });
-    let response = HeaderMap::from_iter([(HEADER, token.unwrap())]);
+    let response: HeaderMap = [(HEADER, token.unwrap())].into_iter().collect();
     assert!(
         Shortcuts::new(Random::from_os()).find(&response).is_none(),
         "another process"
@@ -87,7 +87,7 @@ async fn a_response_outlives_its_connection_and_has_all_its_data_and_trailers() 
     let (frames, mut body) = streamed().await;
     frames.send(Ok(Frame::data("a".into()))).await.unwrap();
     assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "a");
-    let trailers = HeaderMap::from_iter([(HEADER, HeaderValue::from(0))]);
+    let trailers: HeaderMap = [(HEADER, HeaderValue::from(0))].into_iter().collect();
     frames
         .send(Ok(Frame::data(vec![0; 2 * WINDOW].into())))
         .await

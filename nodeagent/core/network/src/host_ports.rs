@@ -38,7 +38,7 @@ pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) ->
             (*port < FIRST_EPHEMERAL_PORT || before.contains(socket)).then(|| format!("udp/{port}"))
         }
     });
-    Vec::from_iter(names.take(MAX_RESERVED)).join(",")
+    names.take(MAX_RESERVED).into_iter().collect::<Vec<_>>().join(",")
 }
 
 /// Returns the ports of those listening sockets that are bound to `node` or to the wildcard address.

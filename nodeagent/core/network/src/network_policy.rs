@@ -69,7 +69,7 @@ impl PolicyInput {
             .policies
             .iter()
             .filter_map(|policy| policy.metadata.namespace.as_deref());
-        let restricted = BTreeSet::from_iter(namespaces);
+        let restricted: BTreeSet<_> = namespaces.into_iter().collect();
         let open = self
             .local
             .iter()

@@ -47,7 +47,7 @@ impl Paths {
         self.own = plan.own;
         let position = |range: &Ipv4Net| fnv1a(&range.network().octets());
         let start = plan.own.as_ref().map_or(0, position);
-        let mut ring = Vec::from_iter(&plan.others);
+        let mut ring: Vec<_> = plan.others.iter().collect();
         ring.sort_by_cached_key(|(range, _)| position(range).wrapping_sub(start));
         let mut before = std::mem::take(&mut self.paths);
         self.published = plan.overlay_peers.clone();
@@ -103,7 +103,10 @@ impl Paths {
     pub fn faults(&self) -> PathFaults {
         let names = |has_fault: fn(&Path) -> bool| {
             let faulty = self.paths.values().filter(|path| has_fault(path));
-            Vec::from_iter(faulty.map(|path| path.route.node.clone()))
+            faulty
+                .map(|path| path.route.node.clone())
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         PathFaults {
             silent: names(Path::is_silent),
@@ -118,7 +121,7 @@ impl Paths {
         let is_filtered = on_link().any(Path::works_only_in_overlay);
         let wanting = on_link()
             .filter(|path| path.wants_overlay(self.published.has(path.route.node_address), is_filtered));
-        let mut machines = BTreeSet::from_iter(wanting.map(|path| path.route.node_address));
+        let mut machines: BTreeSet<_> = wanting.map(|path| path.route.node_address).into_iter().collect();
         let wanted = match self.published {
             OverlayPeers::Always => return None,
             OverlayPeers::All if !machines.is_empty() || on_link().next().is_none() => return None,

@@ -415,7 +415,7 @@ mod tests {
                 ]);
                 for name in [None, Some("a"), Some("c")] {
                     let plan = plan(&nodes, &origin(name));
-                    assert_eq!(Vec::from_iter(plan.unreachable.keys()), ["a"], "{range}");
+                    assert_eq!(plan.unreachable.keys().collect::<Vec<_>>(), ["a"], "{range}");
                     assert_eq!((plan.own, plan.others.len()), (None, 1), "{range}");
                 }
             }
@@ -426,7 +426,12 @@ mod tests {
     fn pod_cidrs_outside_the_configured_range_pass_only_if_the_oldest_node_has_one() {
         let inside = || node("inside", "10.244.2.0/24", "10.0.0.2");
         let outside = || node("outside", "10.160.3.0/24", "10.0.0.3");
-        let refused = |nodes| Vec::from_iter(plan(&by_age(nodes), &origin(None)).unreachable.into_values());
+        let refused = |nodes| {
+            plan(&by_age(nodes), &origin(None))
+                .unreachable
+                .into_values()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(
             refused([inside(), outside()]),
             ["its podCIDR 10.160.3.0/24 is outside the cluster's pod range"]
@@ -448,7 +453,7 @@ mod tests {
             let route = route(owned, "10.0.0.2", "eth0");
             origin.held = held(&[route], &TunnelState::default(), &Links::default());
             assert_eq!(
-                Vec::from_iter(plan(&nodes, &origin).unreachable.into_keys()),
+                plan(&nodes, &origin).unreachable.into_keys().collect::<Vec<_>>(),
                 ["old"]
             );
         }
@@ -462,7 +467,7 @@ mod tests {
         ]);
         let refused = plan(&nodes, &origin(None)).unreachable.into_values();
         assert_eq!(
-            Vec::from_iter(refused),
+            refused.into_iter().collect::<Vec<_>>(),
             ["its address 10.244.2.7 conflicts with node b"]
         );
     }

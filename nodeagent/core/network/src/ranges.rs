@@ -102,7 +102,7 @@ mod tests {
             let from = |first| (first..=base + 4).map(move |last| (first, last));
             let all: Vec<Range> = (base..=base + 4).flat_map(from).collect();
             for pair in all.iter().flat_map(|a| all.iter().map(|b| [*a, *b])) {
-                let set = Ranges::from_iter(pair);
+                let set: Ranges = pair.into_iter().collect();
                 assert!(set.0.windows(2).all(|two| two[0].1 + 1 < two[1].0), "{set:?}");
                 for &(first, last) in &all {
                     let is_free = |n: &u128| !pair.iter().any(|range| (range.0..=range.1).contains(n));

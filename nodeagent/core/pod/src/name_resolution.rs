@@ -278,8 +278,12 @@ mod tests {
             searches,
             ["ns.svc.cluster.local", "svc.cluster.local", "cluster.local", "a"]
         );
-        let many =
-            |length: usize| String::from_iter((10..50).map(|n| format!(" {n}{}", "x".repeat(length - 2))));
+        let many = |length: usize| {
+            (10..50)
+                .map(|n| format!(" {n}{}", "x".repeat(length - 2)))
+                .into_iter()
+                .collect::<String>()
+        };
         assert_eq!(conf("Default", &format!("search{}", many(5))).searches.len(), 32);
         assert_eq!(
             conf("Default", &format!("search{}", many(200))).searches.len(),

@@ -132,7 +132,7 @@ mod tests {
             };
             let due = tracker.observe(policy, &measured, Duration::from_secs(second));
             assert_eq!(
-                Vec::from_iter(due.iter().map(|due| due.level)),
+                due.iter().map(|due| due.level).into_iter().collect::<Vec<_>>(),
                 levels,
                 "at {second}"
             );

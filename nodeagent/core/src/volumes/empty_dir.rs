@@ -73,7 +73,8 @@ mod tests {
 
     fn medium(source: Value, limits: &[Value]) -> Result<Medium, VolumeError> {
         let container = |limits| json!({"name": "c", "resources": {"limits": limits}});
-        let pod = json!({"spec": {"containers": Vec::from_iter(limits.iter().map(container))}});
+        let pod =
+            json!({"spec": {"containers": limits.iter().map(container).into_iter().collect::<Vec<_>>()}});
         let sources = EnvironmentSources {
             allocatable: from_value(json!({"memory": "1Gi"})).unwrap(),
             ..EnvironmentSources::default()

@@ -151,7 +151,12 @@ impl ServiceProxy {
 
     async fn run(self) {
         let sink = Arc::clone(&self.sink);
-        let cleaners = Vec::from_iter(self.tables.iter().map(|table| Arc::clone(&table.flows)));
+        let cleaners: Vec<_> = self
+            .tables
+            .iter()
+            .map(|table| Arc::clone(&table.flows))
+            .into_iter()
+            .collect();
         let cleanup = join_all(cleaners.iter().map(|cleaner| cleaner.run(sink.as_ref())));
         tokio::join!(self.sync_rules(), cleanup);
     }
@@ -237,7 +242,11 @@ impl ServiceProxy {
     }
 
     fn health_checks(&self) -> BTreeMap<u16, HealthCheck> {
-        let mut checks = Vec::from_iter(self.tables.iter().flat_map(|table| table.rules.health_checks()));
+        let mut checks: Vec<_> = self
+            .tables
+            .iter()
+            .flat_map(|table| table.rules.health_checks())
+            .collect();
         // Each table has every check, but only one counts its endpoints. The last one for a port is kept.
         checks.sort_by_key(|(_, check)| check.local_endpoints);
         checks.into_iter().collect()

@@ -170,9 +170,15 @@ mod tests {
         let connections =
             Connections::new(&Env::production(), config, Box::new(|client| client)).expect("a client");
         let slot = || connections.watch_slot().expect("a slot");
-        let mut slots = Vec::from_iter((0..ON_FIRST + ON_FURTHER + 1).map(|_| slot()));
+        let mut slots: Vec<_> = (0..ON_FIRST + ON_FURTHER + 1)
+            .map(|_| slot())
+            .into_iter()
+            .collect();
         let groups = slots.chunk_by(|one, other| Arc::ptr_eq(&one.0, &other.0));
-        assert_eq!(Vec::from_iter(groups.map(<[_]>::len)), [ON_FIRST, ON_FURTHER, 1]);
+        assert_eq!(
+            groups.map(<[_]>::len).into_iter().collect::<Vec<_>>(),
+            [ON_FIRST, ON_FURTHER, 1]
+        );
         slots.remove(0);
         assert!(Arc::ptr_eq(&slot().0, &connections.first));
     }

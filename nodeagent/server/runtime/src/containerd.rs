@@ -266,7 +266,7 @@ impl Containerd {
             revision = revision.with(name).with(value);
         }
         let drop_ins = own.drop_ins.iter().flat_map(fs::read_dir).flatten().flatten();
-        let drop_ins = BTreeSet::from_iter(drop_ins.map(|entry| entry.path()));
+        let drop_ins: BTreeSet<_> = drop_ins.map(|entry| entry.path()).into_iter().collect();
         Ok(drop_ins.into_iter().fold(revision, Revision::with_file))
     }
 
@@ -320,7 +320,7 @@ fn surroundings() -> io::Result<Revision> {
     let mut revision = Revision::default()
         .with(mounts.as_os_str().as_encoded_bytes())
         .with(fs::read("/proc/self/limits")?);
-    for (name, value) in BTreeSet::from_iter(std::env::vars_os()) {
+    for (name, value) in std::env::vars_os().into_iter().collect::<BTreeSet<_>>() {
         let name = name.to_string_lossy().to_uppercase();
         if name == "PATH" || VARIABLES.iter().any(|part| name.contains(part)) {
             revision = revision.with(name).with(value.as_encoded_bytes());

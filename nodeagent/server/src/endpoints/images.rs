@@ -79,7 +79,7 @@ pub(super) async fn list(endpoints: &Endpoints) -> Response {
             let names = images
                 .iter()
                 .flat_map(|image| image.tags.iter().map(|tag| (tag, &image.id)));
-            response::json(&BTreeMap::from_iter(names))
+            response::json(&names.into_iter().collect::<BTreeMap<_, _>>())
         }
         Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }

@@ -189,7 +189,11 @@ mod tests {
         let watch = events.concat();
         for size in 1..=watch.len() {
             let mut filter = ControlEvents::default();
-            let kept = Vec::from_iter(watch.as_bytes().chunks(size).flat_map(|chunk| filter.take(chunk)));
+            let kept: Vec<_> = watch
+                .as_bytes()
+                .chunks(size)
+                .flat_map(|chunk| filter.take(chunk))
+                .collect();
             assert_eq!(kept, [&*events[1], &*events[4]].concat().as_bytes());
         }
     }

@@ -54,7 +54,7 @@ fn path_without_bundle() -> String {
     let machine_path = path
         .split(':')
         .filter(|directory| !directory.contains("lib/trireme/"));
-    Vec::from_iter(machine_path).join(":")
+    machine_path.into_iter().collect::<Vec<_>>().join(":")
 }
 
 #[test]

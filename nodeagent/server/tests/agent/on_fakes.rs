@@ -281,7 +281,14 @@ async fn a_vanished_pod_loses_its_grace_period_to_a_later_pod_with_its_name() {
     world.server.set_faults(Faults::NONE);
     world.pod(spec("new"));
     eventually("only the successor to run", || {
-        Vec::from_iter(world.runtime.running().into_iter().map(|(_, _, name)| name)) == ["new"]
+        world
+            .runtime
+            .running()
+            .into_iter()
+            .map(|(_, _, name)| name)
+            .into_iter()
+            .collect::<Vec<_>>()
+            == ["new"]
     })
     .await;
 }

@@ -132,10 +132,18 @@ impl World {
         let list = |words: &str| run(&format!("ip -n {} -6 -oneline {words}", self.names[index]));
         // No test sends to the link-local addresses that the kernel has chosen.
         let addresses = list("address show nodad");
-        let wanted = Vec::from_iter(addresses.lines().map(|line| {
-            let words = Vec::from_iter(line.split([' ', '/']).filter(|word| !word.is_empty()));
-            format!("local {} dev {} ", words[3], words[1])
-        }));
+        let wanted: Vec<_> = addresses
+            .lines()
+            .map(|line| {
+                let words: Vec<_> = line
+                    .split([' ', '/'])
+                    .filter(|word| !word.is_empty())
+                    .into_iter()
+                    .collect();
+                format!("local {} dev {} ", words[3], words[1])
+            })
+            .into_iter()
+            .collect();
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
             let routes = list("route show table local");

@@ -150,11 +150,16 @@ fn object_text<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> Strin
     let fields = fields
         .into_iter()
         .map(|(name, value)| format!("\"{name}\":{value}"));
-    format!("{{{}}}", Vec::from_iter(fields).join(","))
+    format!("{{{}}}", fields.into_iter().collect::<Vec<_>>().join(","))
 }
 
 fn list_text(items: &[Value], text: impl Fn(&Value) -> String) -> Option<String> {
-    (!items.is_empty()).then(|| format!("[{}]", Vec::from_iter(items.iter().map(text)).join(",")))
+    (!items.is_empty()).then(|| {
+        format!(
+            "[{}]",
+            items.iter().map(text).into_iter().collect::<Vec<_>>().join(",")
+        )
+    })
 }
 
 /// Writes the fields `names` of an object, if it has them.

@@ -45,7 +45,15 @@ impl Walk {
                 self.default(default, &node, steps, &path);
             }
         }
-        let below = |step, is_own| Vec::from_iter(steps.iter().copied().chain([step]).filter(|_| is_own));
+        let below = |step, is_own| {
+            steps
+                .iter()
+                .copied()
+                .chain([step])
+                .filter(|_| is_own)
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         if let Some(items) = subschema(schema, Props::ITEMS) {
             self.schema(
                 items,
@@ -73,7 +81,7 @@ impl Walk {
             }
             embedded::validate(node, value, path)
         } else {
-            Vec::from_iter(in_resource(value, steps, path))
+            in_resource(value, steps, path).into_iter().collect::<Vec<_>>()
         };
         if errors.is_empty() {
             errors = validation::validate(node, value, None, path.as_str());

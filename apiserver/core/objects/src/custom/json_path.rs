@@ -75,18 +75,19 @@ impl Step {
     fn next<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         match (self, value) {
             (Self::Field(name), value) => value.get(name).into_iter().collect(),
-            (Self::Index(index), Value::Array(list)) => {
-                Vec::from_iter(offset(*index, list).and_then(|at| list.get(at)))
-            }
+            (Self::Index(index), Value::Array(list)) => offset(*index, list)
+                .and_then(|at| list.get(at))
+                .into_iter()
+                .collect::<Vec<_>>(),
             (Self::Slice(start, end), Value::Array(list)) => {
                 let start = offset(start.unwrap_or(0), list);
                 let end = end.map_or(Some(list.len()), |end| offset(end, list));
-                Vec::from_iter(
-                    start
-                        .zip(end)
-                        .and_then(|(start, end)| list.get(start..end))
-                        .unwrap_or_default(),
-                )
+                start
+                    .zip(end)
+                    .and_then(|(start, end)| list.get(start..end))
+                    .unwrap_or_default()
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }
             (Self::All, Value::Array(list)) => list.iter().collect(),
             (Self::All, Value::Object(map)) => map.values().collect(),

@@ -356,8 +356,13 @@ impl Walk {
     }
 
     fn choices(&mut self, checks: &Checks, value: &Value, name: &str) {
-        let [any_of, one_of, all_of] = [&checks.any_of, &checks.one_of, &checks.all_of]
-            .map(|nodes| Vec::from_iter(nodes.iter().map(|node| self.alternative(node, value, name))));
+        let [any_of, one_of, all_of] = [&checks.any_of, &checks.one_of, &checks.all_of].map(|nodes| {
+            nodes
+                .iter()
+                .map(|node| self.alternative(node, value, name))
+                .into_iter()
+                .collect::<Vec<_>>()
+        });
         let valid = |outcomes: &[Outcome]| outcomes.iter().filter(|outcome| outcome.is_valid()).count();
         if !any_of.is_empty() && valid(&any_of) == 0 {
             self.about_choice(name, "must validate at least one schema (anyOf)");

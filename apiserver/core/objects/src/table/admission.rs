@@ -55,14 +55,18 @@ pub const POLICY_BINDINGS: Printer = Printer {
 /// Formats a selector as its generated `String` method in Go does.
 fn go_selector(selector: LabelSelector<'_>) -> String {
     let labels = selector.match_labels().iter();
-    let labels = Vec::from_iter(labels.map(|(key, value)| format!("{key}: {value},"))).concat();
+    let labels = labels
+        .map(|(key, value)| format!("{key}: {value},"))
+        .into_iter()
+        .collect::<Vec<_>>()
+        .concat();
     let expressions = selector.match_expressions().iter().map(|expression| {
         let key = expression.key();
         let operator = expression.operator();
-        let values = Vec::from_iter(expression.values()).join(" ");
+        let values = expression.values().collect::<Vec<_>>().join(" ");
         format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{values}],}},")
     });
-    let expressions = Vec::from_iter(expressions).concat();
+    let expressions = expressions.into_iter().collect::<Vec<_>>().concat();
     format!(
         "&LabelSelector{{MatchLabels:map[string]string{{{labels}}},\
          MatchExpressions:[]LabelSelectorRequirement{{{expressions}}},}}"

@@ -27,7 +27,10 @@ pub const INGRESSES: Printer = Printer {
             spec.ingress_class_name().unwrap_or(NONE),
             shortened(hosts.filter(|host| !host.is_empty()), "*"),
             joined(
-                BTreeSet::from_iter(addresses.filter(|address| !address.is_empty())),
+                addresses
+                    .filter(|address| !address.is_empty())
+                    .into_iter()
+                    .collect::<BTreeSet<_>>(),
                 ""
             ),
             if spec.tls().is_empty() { "80" } else { "80, 443" },

@@ -63,7 +63,7 @@ fn roles(node: Node<'_>) -> String {
     let roles = roles
         .chain(labels.get(ROLE_LABEL))
         .filter(|role| !role.is_empty());
-    joined(BTreeSet::from_iter(roles), NONE)
+    joined(roles.into_iter().collect::<BTreeSet<_>>(), NONE)
 }
 
 fn address<'a>(node: Node<'a>, kind: &str) -> &'a str {

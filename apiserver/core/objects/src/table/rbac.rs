@@ -19,11 +19,14 @@ pub const BINDINGS: Printer = Printer {
         let binding = RoleBinding::new(object);
         let subjects = |kind: &str| {
             let subjects = binding.subjects().iter().filter(|s| s.kind() == kind);
-            Vec::from_iter(subjects.map(|s| match kind {
-                "ServiceAccount" => format!("{}/{}", s.namespace(), s.name()),
-                _ => s.name().to_owned(),
-            }))
-            .join(", ")
+            subjects
+                .map(|s| match kind {
+                    "ServiceAccount" => format!("{}/{}", s.namespace(), s.name()),
+                    _ => s.name().to_owned(),
+                })
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(", ")
         };
         cells![
             name(object),

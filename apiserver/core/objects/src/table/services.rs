@@ -41,7 +41,9 @@ fn external(service: Service<'_>) -> String {
                 .map(|i| or(i.ip(), i.hostname()))
                 .filter(|a| !a.is_empty());
             joined(
-                BTreeSet::from_iter(addresses)
+                addresses
+                    .into_iter()
+                    .collect::<BTreeSet<_>>()
                     .into_iter()
                     .chain(spec.external_ips()),
                 "<pending>",

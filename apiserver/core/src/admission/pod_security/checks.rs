@@ -283,7 +283,7 @@ fn host_ports(subject: &Subject<'_>) -> Option<Violation> {
     })?;
     let uses = if count == 1 { "uses" } else { "use" };
     let word = plural("hostPort", ports.len());
-    let ports = Vec::from_iter(ports);
+    let ports: Vec<_> = ports.into_iter().collect();
     violation("hostPort", format!("{who} {uses} {word} {}", ports.join(", ")))
 }
 
@@ -423,7 +423,10 @@ fn seccomp_annotations(subject: &Subject<'_>) -> Option<Violation> {
     let word = plural("annotation", bad.len());
     violation(
         "seccompProfile",
-        format!("forbidden {word} {}", Vec::from_iter(bad).join(", ")),
+        format!(
+            "forbidden {word} {}",
+            bad.into_iter().collect::<Vec<_>>().join(", ")
+        ),
     )
 }
 

@@ -86,14 +86,17 @@ impl QuotaConfig {
             return Ok(());
         }
         let entries = self.entries(&charge.resource.group, &charge.resource.resource);
-        let parts = Vec::from_iter(entries.iter().flat_map(|limited| &limited.match_contains));
+        let parts: Vec<_> = entries
+            .iter()
+            .flat_map(|limited| &limited.match_contains)
+            .collect();
         let mut names = Vec::new();
         for (name, amount) in &usage.amounts {
             if !amount.is_zero() && parts.iter().any(|part| name.contains(part.as_str())) {
                 names.push(name.as_str());
             }
         }
-        let mut scopes = Vec::from_iter(entries.iter().flat_map(|limited| &limited.match_scopes));
+        let mut scopes: Vec<_> = entries.iter().flat_map(|limited| &limited.match_scopes).collect();
         scopes.retain(|scope| is_in(usage, scope));
         for quota in quotas {
             let quota = ResourceQuota::new(quota);
@@ -108,7 +111,13 @@ impl QuotaConfig {
         let why = match (names.as_slice(), scopes.as_slice()) {
             ([], []) => return Ok(()),
             ([], scopes) => {
-                let shown = Vec::from_iter(scopes.iter().copied().map(show)).join(" ");
+                let shown = scopes
+                    .iter()
+                    .copied()
+                    .map(show)
+                    .into_iter()
+                    .collect::<Vec<_>>()
+                    .join(" ");
                 format!("insufficient quota to match these scopes: [{shown}]")
             }
             (names, _) => format!("insufficient quota to consume: {}", names.join(",")),

@@ -45,7 +45,11 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
     errors = apply_policy(edit, old);
     let spec = edit.view();
     let path = FieldPath::new("spec");
-    let cluster = Vec::from_iter(networks.iter().map(|network| family(network.addr())));
+    let cluster: Vec<_> = networks
+        .iter()
+        .map(|network| family(network.addr()))
+        .into_iter()
+        .collect();
     let mut families = spec.ip_families().to_vec();
     for (i, ip) in spec.cluster_ips().iter().enumerate().skip(families.len()) {
         match ip.parse().map(family) {
@@ -88,7 +92,7 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
             families.push(family);
         }
     }
-    let families = Vec::from_iter(families.into_iter().map(str::to_owned));
+    let families: Vec<_> = families.into_iter().map(str::to_owned).into_iter().collect();
     edit.ip_families().set(families);
     errors
 }

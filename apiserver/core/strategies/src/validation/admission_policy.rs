@@ -145,13 +145,15 @@ fn mutation(mutation: Mutation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
     };
     let at = path.child(field);
     // A JSON patch and an apply configuration both have only an `expression`, so one type reads both.
-    let mut errors = Vec::from_iter(match mutation.get(field).map(ApplyConfiguration::new) {
+    let mut errors: Vec<_> = (match mutation.get(field).map(ApplyConfiguration::new) {
         Some(patch) => expression(patch, ApplyConfiguration::EXPRESSION, env, &[ty], &at),
         None => Some(FieldError::required(
             &at,
             format!("must be specified when patchType is {kind}"),
         )),
-    });
+    })
+    .into_iter()
+    .collect();
     if mutation.has(other) {
         let why = format!("must not be specified when patchType is {kind}");
         errors.push(FieldError::invalid(
@@ -167,7 +169,9 @@ fn mutation(mutation: Mutation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
 /// Also returns the CEL environment with the policy's variables.
 fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorList, Env) {
     let field = ValidatingAdmissionPolicySpec::FAILURE_POLICY;
-    let mut errors = Vec::from_iter(check::optional_one_of(spec, field, path, &["Fail", "Ignore"]));
+    let mut errors: Vec<_> = check::optional_one_of(spec, field, path, &["Fail", "Ignore"])
+        .into_iter()
+        .collect();
     if let Some(kind) = spec.param_kind().present() {
         errors.extend(param_kind(kind, &path.child("paramKind")));
     }
@@ -223,7 +227,9 @@ fn is_identifier(name: &str) -> bool {
 /// Validates the `matchConditions` of a webhook or policy.
 pub(super) fn conditions(conditions: List<'_, MatchCondition<'_>>, env: &Env, path: &FieldPath) -> ErrorList {
     let path = path.child("matchConditions");
-    let mut errors = Vec::from_iter(check::at_most(conditions.len(), MAX_CONDITIONS, &path));
+    let mut errors: Vec<_> = check::at_most(conditions.len(), MAX_CONDITIONS, &path)
+        .into_iter()
+        .collect();
     let mut seen = BTreeSet::new();
     for (condition, path) in check::items(conditions, &path) {
         errors.extend(expression(
@@ -261,7 +267,12 @@ fn expression<'a, V: View<'a>>(
         (Ok(program), _) if types.is_empty() || types.contains(program.ty()) => return None,
         (Ok(program), [only]) => format!("must evaluate to {only} but got {}", program.ty()),
         (Ok(program), _) => {
-            let types = Vec::from_iter(types.iter().map(Type::to_string)).join(" ");
+            let types = types
+                .iter()
+                .map(Type::to_string)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(" ");
             format!("must evaluate to one of [{types}] but got {}", program.ty())
         }
     };
@@ -269,13 +280,9 @@ fn expression<'a, V: View<'a>>(
 }
 
 fn validation(validation: Validation<'_>, env: &Env, message_env: &Env, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(expression(
-        validation,
-        Validation::EXPRESSION,
-        env,
-        &[Type::Bool],
-        path,
-    ));
+    let mut errors: Vec<_> = expression(validation, Validation::EXPRESSION, env, &[Type::Bool], path)
+        .into_iter()
+        .collect();
     let field = Validation::MESSAGE_EXPRESSION;
     let text = validation.message_expression();
     if !text.is_empty() && text.trim().is_empty() {
@@ -318,19 +325,16 @@ fn param_kind(kind: ParamKind<'_>, path: &FieldPath) -> ErrorList {
     errors.extend(check::non_empty(
         kind.kind(),
         &path.child("kind"),
-        |kind, path| Vec::from_iter(super::crd::kind_name(kind, path)),
+        |kind, path| super::crd::kind_name(kind, path).into_iter().collect::<Vec<_>>(),
     ));
     errors
 }
 
 fn match_resources(resources: MatchResources<'_>, path: &FieldPath) -> ErrorList {
     let field = MatchResources::MATCH_POLICY;
-    let mut errors = Vec::from_iter(check::optional_one_of(
-        resources,
-        field,
-        path,
-        &["Equivalent", "Exact"],
-    ));
+    let mut errors: Vec<_> = check::optional_one_of(resources, field, path, &["Equivalent", "Exact"])
+        .into_iter()
+        .collect();
     errors.extend(check::selector(
         resources,
         MatchResources::NAMESPACE_SELECTOR,

@@ -313,7 +313,7 @@ pub(super) fn cron_job_name(object: &Value) -> Option<FieldError> {
 pub(super) fn cron_job(object: &Value) -> ErrorList {
     let spec = CronJob::new(object).spec();
     let path = FieldPath::new("spec");
-    let mut errors = Vec::from_iter(time_zone(spec));
+    let mut errors: Vec<_> = time_zone(spec).into_iter().collect();
     let text = spec.schedule();
     let schedule_path = path.child("schedule");
     if text.is_empty() {

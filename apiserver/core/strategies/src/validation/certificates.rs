@@ -123,7 +123,9 @@ fn signer_name(name: &str, path: &FieldPath) -> ErrorList {
         });
         check::invalid(path, text, reasons.collect())
     };
-    let mut errors = Vec::from_iter(check::max_bytes(domain, names::SUBDOMAIN_MAX, path));
+    let mut errors: Vec<_> = check::max_bytes(domain, names::SUBDOMAIN_MAX, path)
+        .into_iter()
+        .collect();
     errors.extend(labels(domain, names::dns1123_label));
     if !domain.contains('.') {
         let why = "should be a domain with at least two segments separated by dots";

@@ -19,12 +19,9 @@ pub(super) fn driver(object: &Value) -> ErrorList {
     let spec = CSIDriver::new(object).spec();
     let path = FieldPath::new("spec");
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
-    let mut errors = Vec::from_iter(check::optional_one_of(
-        spec,
-        CSIDriverSpec::FS_GROUP_POLICY,
-        &path,
-        &policies,
-    ));
+    let mut errors: Vec<_> = check::optional_one_of(spec, CSIDriverSpec::FS_GROUP_POLICY, &path, &policies)
+        .into_iter()
+        .collect();
     let mut audiences = BTreeSet::new();
     for (token, path) in check::items(spec.token_requests(), &path.child("tokenRequests")) {
         let duplicate = check::unique(&mut audiences, token.audience(), &path.child("audience"));
@@ -102,7 +99,10 @@ pub(super) fn node(object: &Value) -> ErrorList {
             &path.child("nodeID"),
             |id, path| {
                 let why = format!("must be {MAX_NODE_ID} characters or less");
-                Vec::from_iter((id.len() > MAX_NODE_ID).then(|| FieldError::invalid(path, id, why)))
+                (id.len() > MAX_NODE_ID)
+                    .then(|| FieldError::invalid(path, id, why))
+                    .into_iter()
+                    .collect::<Vec<_>>()
             },
         ));
         let count = [VolumeNodeResources::COUNT];

@@ -298,7 +298,7 @@ fn binding_conditions(ready: List<'_, &str>, failed: List<'_, &str>, path: &Fiel
             ));
         }
     }
-    let ready = BTreeSet::from_iter(ready);
+    let ready: BTreeSet<_> = ready.into_iter().collect();
     errors.extend(check::each(failed, &path.child(FIELDS[1]), |name, path| {
         let why = "bindingFailureConditions must not overlap with bindingConditions";
         ready.contains(name).then(|| FieldError::invalid(path, name, why))

@@ -76,12 +76,9 @@ pub(super) fn endpoints(object: &Value) -> ErrorList {
 
 fn port_protocols(port: EndpointPort<'_>, path: &FieldPath) -> ErrorList {
     let protocols = ["SCTP", "TCP", "UDP"];
-    let mut errors = Vec::from_iter(check::optional_one_of(
-        port,
-        EndpointPort::PROTOCOL,
-        path,
-        &protocols,
-    ));
+    let mut errors: Vec<_> = check::optional_one_of(port, EndpointPort::PROTOCOL, path, &protocols)
+        .into_iter()
+        .collect();
     if let Some(protocol) = port.app_protocol() {
         errors.extend(check::qualified_name(protocol, &path.child("appProtocol")));
     }
@@ -106,7 +103,9 @@ pub(super) fn slice(object: &Value) -> ErrorList {
     let slice = EndpointSlice::new(object);
     let root = FieldPath::default();
     let kinds = ["FQDN", "IPv4", "IPv6"];
-    let mut errors = Vec::from_iter(check::one_of(slice, EndpointSlice::ADDRESS_TYPE, &root, &kinds));
+    let mut errors: Vec<_> = check::one_of(slice, EndpointSlice::ADDRESS_TYPE, &root, &kinds)
+        .into_iter()
+        .collect();
     errors.extend(slice_ports(slice.ports(), &root.child("ports")));
     let path = root.child("endpoints");
     if let Some(error) = check::at_most(slice.endpoints().len(), MAX_ENDPOINTS, &path) {

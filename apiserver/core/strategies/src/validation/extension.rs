@@ -211,7 +211,10 @@ fn service(service: ServiceReference<'_>, path: &FieldPath) -> ErrorList {
     if matches!(text, "" | "/") {
         return errors;
     }
-    let mut reasons = Vec::from_iter((!text.starts_with('/')).then(|| "must start with a '/'".to_owned()));
+    let mut reasons: Vec<_> = (!text.starts_with('/'))
+        .then(|| "must start with a '/'".to_owned())
+        .into_iter()
+        .collect();
     let inner = text.get(1..).unwrap_or("");
     for (i, segment) in inner.strip_suffix('/').unwrap_or(inner).split('/').enumerate() {
         if segment.is_empty() {

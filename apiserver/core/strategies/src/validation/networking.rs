@@ -72,7 +72,7 @@ pub(super) fn ingress_status(object: &Value) -> ErrorList {
 }
 
 fn host(name: &str, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(service::not_an_ip(name, path));
+    let mut errors: Vec<_> = service::not_an_ip(name, path).into_iter().collect();
     errors.extend(host_name(name, path));
     errors
 }
@@ -207,7 +207,9 @@ pub(super) fn network_policy(object: &Value) -> ErrorList {
 fn policy_port(port: NetworkPolicyPort<'_>, path: &FieldPath) -> ErrorList {
     let field = NetworkPolicyPort::PROTOCOL;
     let protocols = ["TCP", "UDP", "SCTP"];
-    let mut errors = Vec::from_iter(check::optional_one_of(port, field, path, &protocols));
+    let mut errors: Vec<_> = check::optional_one_of(port, field, path, &protocols)
+        .into_iter()
+        .collect();
     let first = port.port();
     if first.is_some() {
         errors.extend(check::port(first, &path.child("port")));
@@ -278,7 +280,9 @@ pub(super) fn ingress_class(object: &Value) -> ErrorList {
     const MAX_CONTROLLER: usize = 250;
     let spec = IngressClass::new(object).spec();
     let path = FieldPath::new("spec.controller");
-    let mut errors = Vec::from_iter(check::max_bytes(spec.controller(), MAX_CONTROLLER, &path));
+    let mut errors: Vec<_> = check::max_bytes(spec.controller(), MAX_CONTROLLER, &path)
+        .into_iter()
+        .collect();
     errors.extend(check::domain_prefixed_path(spec.controller(), &path));
     if let Some(parameters) = spec.parameters().present() {
         errors.extend(class_parameters(parameters, &FieldPath::new("spec.parameters")));
@@ -346,7 +350,7 @@ pub(super) fn service_cidr(object: &Value) -> ErrorList {
         .iter()
         .filter_map(check::sloppy_cidr)
         .map(|net| net.addr().is_ipv4());
-    if matches!(Vec::from_iter(families)[..], [first, second] if first == second) {
+    if matches!(families.into_iter().collect::<Vec<_>>()[..], [first, second] if first == second) {
         let why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
         errors.push(invalid(why));
     }

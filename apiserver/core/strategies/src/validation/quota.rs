@@ -192,7 +192,7 @@ fn scope_expression(
 
 pub(super) fn quota_update(new: &Value, old: &Value) -> Option<FieldError> {
     let [new, old] = [new, old].map(|quota| ResourceQuota::new(quota).spec().scopes());
-    (BTreeSet::from_iter(new) != BTreeSet::from_iter(old))
+    (new.into_iter().collect::<BTreeSet<_>>() != old.into_iter().collect::<BTreeSet<_>>())
         .then(|| FieldError::invalid(&FieldPath::new("spec.scopes"), new.as_slice(), check::IMMUTABLE))
 }
 

@@ -68,11 +68,9 @@ pub(super) fn binding(object: &Value, namespaced: bool) -> ErrorList {
     let binding = RoleBinding::new(object);
     let role = binding.role_ref();
     let path = FieldPath::new("roleRef");
-    let mut errors = Vec::from_iter(check::supported(
-        role.api_group(),
-        &path.child("apiGroup"),
-        &[RBAC],
-    ));
+    let mut errors: Vec<_> = check::supported(role.api_group(), &path.child("apiGroup"), &[RBAC])
+        .into_iter()
+        .collect();
     let kinds: &[&str] = if namespaced {
         &["Role", "ClusterRole"]
     } else {
@@ -91,7 +89,9 @@ pub(super) fn binding(object: &Value, namespaced: bool) -> ErrorList {
 }
 
 fn role_subject(subject: Subject<'_>, namespaced: bool, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::required(subject, Subject::NAME, path));
+    let mut errors: Vec<_> = check::required(subject, Subject::NAME, path)
+        .into_iter()
+        .collect();
     let group = |wanted| check::supported(subject.api_group(), &path.child("apiGroup"), &[wanted]);
     match subject.kind() {
         "ServiceAccount" => {

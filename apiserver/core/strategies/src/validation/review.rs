@@ -134,7 +134,7 @@ fn selector(
 
 fn field_requirement(requirement: LabelSelectorRequirement<'_>, path: &FieldPath) -> ErrorList {
     let missing = || FieldError::required(&path.child("key"), "must be specified");
-    Vec::from_iter(requirement.key().is_empty().then(missing))
+    requirement.key().is_empty().then(missing).into_iter().collect()
 }
 
 fn label_requirement(requirement: LabelSelectorRequirement<'_>, path: &FieldPath) -> ErrorList {

@@ -24,7 +24,7 @@ pub(super) fn service(object: &Value) -> ErrorList {
     let service = Service::new(object);
     let spec = service.spec();
     let path = FieldPath::new("spec");
-    let mut errors = Vec::from_iter(topology_mode(service));
+    let mut errors: Vec<_> = topology_mode(service).into_iter().collect();
     match spec.type_() {
         "ExternalName" => errors.extend(external_name(spec, &path)),
         kind @ ("LoadBalancer" | "NodePort") if is_headless(spec) => {
@@ -136,12 +136,9 @@ fn ports(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
 const MAX_AFFINITY_SECONDS: i64 = 86_400;
 
 fn affinity(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::one_of(
-        spec,
-        Spec::SESSION_AFFINITY,
-        path,
-        &["ClientIP", "None"],
-    ));
+    let mut errors: Vec<_> = check::one_of(spec, Spec::SESSION_AFFINITY, path, &["ClientIP", "None"])
+        .into_iter()
+        .collect();
     let config = spec.session_affinity_config();
     let path = path.child("sessionAffinityConfig");
     let at = path.child("clientIP.timeoutSeconds");
@@ -173,12 +170,14 @@ fn cluster_ips(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let ips = spec.cluster_ips();
     let ips_path = path.child("clusterIPs");
     let invalid = |why: &str| FieldError::invalid(&ips_path, ips.as_slice(), why);
-    let mut errors = Vec::from_iter(match (spec.cluster_ip(), ips.first()) {
+    let mut errors: Vec<_> = (match (spec.cluster_ip(), ips.first()) {
         ("", None) => None,
         ("", Some(_)) => Some(invalid("must be empty when `clusterIP` is not specified")),
         (_, None) => Some(FieldError::required(&ips_path, "")),
         (single, Some(first)) => (single != first).then(|| invalid("first value must match `clusterIP`")),
-    });
+    })
+    .into_iter()
+    .collect();
     let mut seen = BTreeSet::new();
     for (family, path) in check::items(spec.ip_families(), &path.child("ipFamilies")) {
         errors.extend(check::supported(family, &path, &["IPv4", "IPv6"]));

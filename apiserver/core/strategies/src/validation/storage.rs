@@ -45,11 +45,10 @@ pub(super) fn driver_name(name: &str, path: &FieldPath) -> ErrorList {
 
 fn access_modes(modes: List<'_, &str>, path: &FieldPath) -> ErrorList {
     let path = path.child("accessModes");
-    let mut errors = Vec::from_iter(
-        modes
-            .iter()
-            .filter_map(|mode| check::supported(mode, &path, &ACCESS_MODES)),
-    );
+    let mut errors: Vec<_> = modes
+        .iter()
+        .filter_map(|mode| check::supported(mode, &path, &ACCESS_MODES))
+        .collect();
     let is_other = |mode| mode != "ReadWriteOncePod" && ACCESS_MODES.contains(&mode);
     if modes.contains("ReadWriteOncePod") && modes.iter().any(is_other) {
         let why = "may not use ReadWriteOncePod with other access modes";
@@ -160,7 +159,7 @@ pub(super) fn claim(object: &Value) -> ErrorList {
 pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
     let (new, old) = (PersistentVolumeClaim::new(new), PersistentVolumeClaim::new(old));
     let path = FieldPath::new("spec");
-    let mut errors = Vec::from_iter(class_annotation_update(new, old));
+    let mut errors: Vec<_> = class_annotation_update(new, old).into_iter().collect();
     let now = without_allowed_changes(new, old);
     let before = check::tree_of(old.spec());
     if !zero_values::same_as(old.spec(), Some(&now)) {
@@ -279,12 +278,11 @@ pub(super) fn claim_status(object: &Value) -> ErrorList {
         ))
     };
     let path = FieldPath::new("status.capacity");
-    let mut errors = Vec::from_iter(
-        status
-            .capacity()
-            .iter()
-            .filter_map(|(name, value)| not_negative(value, path.key(name))),
-    );
+    let mut errors: Vec<_> = status
+        .capacity()
+        .iter()
+        .filter_map(|(name, value)| not_negative(value, path.key(name)))
+        .collect();
     let path = FieldPath::new("status.allocatedResourceStatuses");
     for (name, state) in status.allocated_resource_statuses().iter() {
         errors.extend(claim_resource(name, &path));

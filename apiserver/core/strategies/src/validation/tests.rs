@@ -582,7 +582,11 @@ fn objects_of_earlier_releases_can_lose_their_finalizers() {
 #[test]
 fn an_invalid_stored_value_may_move_but_not_multiply() {
     let policy = |cidrs: &[&str]| {
-        let peers = Value::from_iter(cidrs.iter().map(|cidr| json!({"ipBlock": {"cidr": cidr}})));
+        let peers: Value = cidrs
+            .iter()
+            .map(|cidr| json!({"ipBlock": {"cidr": cidr}}))
+            .into_iter()
+            .collect();
         json!({"spec": {"ingress": [{"from": peers}]}})
     };
     let errors = |cidrs: &[&str]| {

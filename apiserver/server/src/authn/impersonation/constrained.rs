@@ -107,7 +107,7 @@ mod tests {
     fn each_identity_has_its_own_modes() {
         let user = |name: &str, group: Option<&str>| UserInfo {
             username: name.to_owned(),
-            groups: Vec::from_iter(group.map(str::to_owned)),
+            groups: group.map(str::to_owned).into_iter().collect(),
             ..UserInfo::default()
         };
         let mut pod = user("system:serviceaccount:a:agent", None);

@@ -7,7 +7,7 @@ pub fn deployment(name: &str, version: u32) -> Value {
         let env = (0..12).map(|n| json!({"name": format!("SETTING_{n}"), "value": format!("value-{n}")}));
         json!({
             "name": name, "image": format!("registry.example.com/{name}:{version}"),
-            "ports": [{"containerPort": 8080 + name.len(), "protocol": "TCP"}], "env": Vec::from_iter(env),
+            "ports": [{"containerPort": 8080 + name.len(), "protocol": "TCP"}], "env": env.into_iter().collect::<Vec<_>>(),
             "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}},
             "readinessProbe": {"httpGet": {"path": "/ready", "port": 8080}},
         })
@@ -25,7 +25,7 @@ pub fn fleet(name: &str, version: u32) -> Value {
     let route = |n: usize| json!({"name": format!("r{n}"), "host": format!("h{n}.example.com"), "weight": n, "headers": {"a": "b", "c": "d"}});
     json!({
         "apiVersion": "g0.example.com/v1", "kind": "Fleet", "metadata": {"name": name},
-        "spec": {"version": version, "routes": Vec::from_iter((0..60).map(route))},
+        "spec": {"version": version, "routes": (0..60).map(route).into_iter().collect::<Vec<_>>()},
     })
 }
 

@@ -23,7 +23,11 @@ fn orderly_faults_lose_nothing_but_an_invariant_must_tell_at_the_end() {
     world.kubectl(&["rollout", "status", "deployment/web", "--timeout=180s"]);
     let pods = || {
         let names = world.kubectl(&["get", "pods", "-o", "name"]);
-        BTreeSet::from_iter(names.lines().map(str::to_owned))
+        names
+            .lines()
+            .map(str::to_owned)
+            .into_iter()
+            .collect::<BTreeSet<_>>()
     };
     let before = pods();
     let flags = [
@@ -42,7 +46,10 @@ fn orderly_faults_lose_nothing_but_an_invariant_must_tell_at_the_end() {
     let promises = report["promises"].as_array().expect("promises").iter();
     let unkept = promises.filter(|promise| promise["outcome"] != "kept");
     assert_eq!(
-        Vec::from_iter(unkept.map(|promise| &promise["name"])),
+        unkept
+            .map(|promise| &promise["name"])
+            .into_iter()
+            .collect::<Vec<_>>(),
         ["invariant `test ! -e ran || exit 75` never fails"],
         "{said}"
     );

@@ -26,7 +26,10 @@ pub fn a_fault_without_an_effect_gives_no_verdict(world: &World) {
     let report = report(world);
     let faults = report["faults"].as_array().expect("faults").iter();
     assert_eq!(
-        Vec::from_iter(faults.map(|fault| fault["without_effect"].is_null())),
+        faults
+            .map(|fault| fault["without_effect"].is_null())
+            .into_iter()
+            .collect::<Vec<_>>(),
         [true, true, true, true, false],
         "{said}"
     );

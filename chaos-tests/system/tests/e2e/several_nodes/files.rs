@@ -25,19 +25,19 @@ pub fn each_node_has_its_own(world: &World) {
     ]
     .map(|path| path.replace('N', name));
     let others = [&of_host, of_user.path()].map(|path| path.to_string_lossy().into_owned());
-    let paths = Vec::from_iter(own.iter().chain(&others).enumerate());
+    let paths: Vec<_> = own.iter().chain(&others).enumerate().collect();
     let volume = |(index, path): &(usize, &String)| json!({"name": format!("v{index}"), "hostPath": {"path": path, "type": "DirectoryOrCreate"}});
     let mount = |(index, _): &(usize, &String)| json!({"name": format!("v{index}"), "mountPath": format!("/v/{index}")});
     let template = json!({"metadata": {"labels": {"app": "files"}}, "spec": {"terminationGracePeriodSeconds": 1,
-        "volumes": Vec::from_iter(paths.iter().map(volume)),
-        "containers": [{"name": "c", "image": "trireme/hello:1", "volumeMounts": Vec::from_iter(paths.iter().map(mount))}]}});
+        "volumes": paths.iter().map(volume).into_iter().collect::<Vec<_>>(),
+        "containers": [{"name": "c", "image": "trireme/hello:1", "volumeMounts": paths.iter().map(mount).into_iter().collect::<Vec<_>>()}]}});
     let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "files"},
         "spec": {"selector": {"matchLabels": {"app": "files"}}, "template": template}});
     world.apply(&set.to_string(), &[]);
     world.kubectl(&["rollout", "status", "daemonset/files", "--timeout=120s"]);
 
     let pods = world.kubectl(&["get", "pods", "-l=app=files", "-o=name"]);
-    let pods = Vec::from_iter(pods.lines());
+    let pods: Vec<_> = pods.lines().collect();
     for pod in &pods {
         for (index, _) in &paths {
             world.kubectl(&[
@@ -67,7 +67,10 @@ pub fn each_node_has_its_own(world: &World) {
         assert_eq!(found.trim(), writer, "{path}");
     }
     assert_eq!(
-        Vec::from_iter(own.iter().filter(|path| Path::new(path).exists())),
+        own.iter()
+            .filter(|path| Path::new(path).exists())
+            .into_iter()
+            .collect::<Vec<_>>(),
         [""; 0]
     );
     assert_eq!(

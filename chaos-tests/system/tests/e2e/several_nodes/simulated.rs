@@ -59,7 +59,7 @@ fn simulated_nodes_run_pods_are_killed_by_zone_and_shrink() {
         "-o",
         "jsonpath={.items[*].status.podIP}",
     ]);
-    let distinct = std::collections::BTreeSet::from_iter(addresses.split_whitespace());
+    let distinct: std::collections::BTreeSet<_> = addresses.split_whitespace().collect();
     assert_eq!(distinct.len(), 40, "{addresses}");
     let refusal = world.kubectl_refused(&["logs", "deployment/web"]);
     assert!(

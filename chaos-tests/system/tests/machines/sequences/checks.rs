@@ -39,9 +39,9 @@ pub fn applications_work(cluster: &Cluster, model: &Model) {
     settings(cluster, &api, model);
     for volume @ Volume(app, _) in model.stored.objects.claimed() {
         let listing = cluster.run_pod(app, "ls /data");
-        let expected = Vec::from_iter(files(model, volume).into_keys());
+        let expected: Vec<_> = files(model, volume).into_keys().collect();
         assert_eq!(
-            Vec::from_iter(listing.lines()),
+            listing.lines().collect::<Vec<_>>(),
             expected,
             "a pod's files differ from the model's"
         );
@@ -74,25 +74,28 @@ pub fn secrets(api: &Api, objects: &Objects) {
 }
 
 fn volumes(cluster: &Cluster, api: &Api, model: &Model) {
-    let found = BTreeSet::from_iter(settled_volumes(api).iter().map(|volume| Contents {
-        namespace: text(&volume["spec"]["claimRef"]["namespace"]).to_owned(),
-        is_bound: volume["status"]["phase"] == "Bound",
-        is_retained: is_retained(volume),
-        files: read_files(&cluster.worker, text(&volume["spec"]["local"]["path"])),
-    }));
+    let found: BTreeSet<_> = settled_volumes(api)
+        .iter()
+        .map(|volume| Contents {
+            namespace: text(&volume["spec"]["claimRef"]["namespace"]).to_owned(),
+            is_bound: volume["status"]["phase"] == "Bound",
+            is_retained: is_retained(volume),
+            files: read_files(&cluster.worker, text(&volume["spec"]["local"]["path"])),
+        })
+        .into_iter()
+        .collect();
     let objects = &model.stored.objects;
     let claimed = objects.claimed();
-    let expected =
-        BTreeSet::from_iter(
-            claimed
-                .union(&objects.retained)
-                .map(|volume @ Volume(app, _)| Contents {
-                    namespace: (*app).to_owned(),
-                    is_bound: claimed.contains(volume),
-                    is_retained: objects.retained.contains(volume),
-                    files: Some(files(model, *volume)),
-                }),
-        );
+    let expected: BTreeSet<_> = claimed
+        .union(&objects.retained)
+        .map(|volume @ Volume(app, _)| Contents {
+            namespace: (*app).to_owned(),
+            is_bound: claimed.contains(volume),
+            is_retained: objects.retained.contains(volume),
+            files: Some(files(model, *volume)),
+        })
+        .into_iter()
+        .collect();
     assert_eq!(found, expected, "the volumes differ from the model's");
 }
 

@@ -87,13 +87,17 @@ impl Cluster {
 
     /// `None` stands for the provider `identity`.
     pub fn write_encryption_keys(&self, keys: &[Option<Step>]) {
-        let providers = Vec::from_iter(keys.iter().map(|key| match key {
-            Some(step) => {
-                let secret = BASE64_STANDARD.encode(format!("{step:032}"));
-                json!({"aescbc": {"keys": [{"name": format!("key-{step}"), "secret": secret}]}})
-            }
-            None => json!({"identity": {}}),
-        }));
+        let providers: Vec<_> = keys
+            .iter()
+            .map(|key| match key {
+                Some(step) => {
+                    let secret = BASE64_STANDARD.encode(format!("{step:032}"));
+                    json!({"aescbc": {"keys": [{"name": format!("key-{step}"), "secret": secret}]}})
+                }
+                None => json!({"identity": {}}),
+            })
+            .into_iter()
+            .collect();
         let file = json!({
             "apiVersion": "apiserver.config.k8s.io/v1",
             "kind": "EncryptionConfiguration",

@@ -34,7 +34,9 @@ impl Sequence {
             let fresh = choices
                 .into_iter()
                 .filter(|(action, _)| actions.last() != Some(action));
-            let lots = Vec::from_iter(fresh.flat_map(|(action, weight)| std::iter::repeat_n(action, weight)));
+            let lots: Vec<_> = fresh
+                .flat_map(|(action, weight)| std::iter::repeat_n(action, weight))
+                .collect();
             let action = lots[random.below(0..lots.len() as u64) as usize];
             model.apply(action);
             actions.push(action);
@@ -224,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_seeds_draw_every_action() {
-        let drawn = Vec::from_iter(SEEDS.flat_map(|seed| Sequence::draw(seed).actions));
+        let drawn: Vec<_> = SEEDS.flat_map(|seed| Sequence::draw(seed).actions).collect();
         macro_rules! assert_drawn {
             ($($pattern:pat),*) => {
                 $(assert!(drawn.iter().any(|action| matches!(action, $pattern)), stringify!($pattern));)*
@@ -263,13 +265,15 @@ mod tests {
     #[test]
     fn the_seeds_of_ci_have_a_bucket_and_all_that_has_done_harm() {
         let halves = CI_SEEDS.into_iter().zip([&HARMFUL[..], &HARMFUL_BY_DEFAULT]);
-        let better = Vec::from_iter(halves.filter_map(|(chosen, situations)| {
-            let fits = |seed: &u64| {
-                situations.iter().all(|(_, is_wanted)| occurs(*seed, *is_wanted))
-                    && Sequence::draw(*seed).setup.has_bucket
-            };
-            (!fits(&chosen)).then(|| (chosen, (0..1_000_000).find(fits)))
-        }));
+        let better: Vec<_> = halves
+            .filter_map(|(chosen, situations)| {
+                let fits = |seed: &u64| {
+                    situations.iter().all(|(_, is_wanted)| occurs(*seed, *is_wanted))
+                        && Sequence::draw(*seed).setup.has_bucket
+                };
+                (!fits(&chosen)).then(|| (chosen, (0..1_000_000).find(fits)))
+            })
+            .collect();
         assert_eq!(better, [], "replace these seeds");
     }
 }

@@ -51,7 +51,12 @@ pub fn rehearse(cluster: &mut Cluster, source: Source, model: &Model) {
     });
     let path =
         |volume: &serde_json::Value| format!("persistentvolumes/{}", text(&volume["metadata"]["name"]));
-    let volumes = Vec::from_iter(api.list("persistentvolumes").iter().map(path));
+    let volumes: Vec<_> = api
+        .list("persistentvolumes")
+        .iter()
+        .map(path)
+        .into_iter()
+        .collect();
     for volume in &volumes {
         api.send(
             Method::PATCH,

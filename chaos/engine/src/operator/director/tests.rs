@@ -16,7 +16,7 @@ fn shown(reactions: Vec<Reaction>) -> String {
         Reaction::Order((_, number), action) => format!("{number} {action:?}"),
         Reaction::Kill => "Kill".to_owned(),
     });
-    Vec::from_iter(shown).join(", ")
+    shown.into_iter().collect::<Vec<_>>().join(", ")
 }
 
 impl Trial {

@@ -53,7 +53,7 @@ impl Difference {
             Some(value) => {
                 let mut rest = value.chars().skip(skipped);
                 let start = (skipped > 0).then_some('…').into_iter();
-                let mut shown = String::from_iter(start.chain(rest.by_ref().take(MAX_VALUE_CHARS)));
+                let mut shown: String = start.chain(rest.by_ref().take(MAX_VALUE_CHARS)).collect();
                 shown.extend(rest.next().map(|_| '…'));
                 shown
             }

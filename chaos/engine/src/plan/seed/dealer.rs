@@ -209,9 +209,19 @@ impl<'a> Dealer<'a> {
             let mut steps = steps.iter();
             steps.any(|step| step.fault.kind() == *kind && step.groups.concat().contains(target))
         };
-        let untried = Vec::from_iter(self.given.all.iter().filter(|pair| !is_tried(pair)));
+        let untried: Vec<_> = self
+            .given
+            .all
+            .iter()
+            .filter(|pair| !is_tried(pair))
+            .into_iter()
+            .collect();
         let describe = |pairs: &[&(Kind, Target)]| {
-            let kinds = Vec::from_iter(pairs.iter().map(|(kind, _)| kind.to_string()));
+            let kinds: Vec<_> = pairs
+                .iter()
+                .map(|(kind, _)| kind.to_string())
+                .into_iter()
+                .collect();
             format!("{} of {}", kinds.join(", "), pairs[0].1)
         };
         untried

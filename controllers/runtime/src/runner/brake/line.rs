@@ -81,11 +81,12 @@ impl<T: Ord + Clone> Line<T> {
         } else {
             self.threshold - unscheduled
         };
-        let mut waiting = Vec::from_iter(
-            self.waiters
-                .iter_mut()
-                .filter(|(_, waiter)| waiter.ticket.is_some()),
-        );
+        let mut waiting: Vec<_> = self
+            .waiters
+            .iter_mut()
+            .filter(|(_, waiter)| waiter.ticket.is_some())
+            .into_iter()
+            .collect();
         waiting.sort_by_key(|(_, waiter)| std::cmp::Reverse(waiter.ticket));
         let mut called = Vec::new();
         while left > 0
@@ -158,7 +159,7 @@ mod tests {
     #[test]
     fn room_that_the_scheduler_makes_is_filled_at_once_and_without_an_event() {
         let (mut line, now) = line(1000, 5);
-        assert_eq!(line.advance(THRESHOLD - 500, now), Vec::from_iter(0..100));
+        assert_eq!(line.advance(THRESHOLD - 500, now), (0..100).collect::<Vec<_>>());
         assert!(!line.join(0, 5, now));
     }
 }

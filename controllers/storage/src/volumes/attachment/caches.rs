@@ -29,10 +29,16 @@ impl Caches {
         Self {
             attachments_by_node: attachments.index("node", |found| vec![found.spec.node_name.clone()]),
             attachments_by_volume: attachments.index("volume", |found| {
-                Vec::from_iter(volume_of(found).map(str::to_owned))
+                volume_of(found)
+                    .map(str::to_owned)
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             volumes_by_disk: volumes.index("disk", |volume| {
-                Vec::from_iter(Disk::from_volume(volume).map(|disk| disk.unique_name()))
+                Disk::from_volume(volume)
+                    .map(|disk| disk.unique_name())
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }),
             pods_by_claim: pods_by_claim(informers),
             claims: informers.cache(),

@@ -108,7 +108,10 @@ impl Controller for AttachedVolumes {
         watches.on(&self.caches.nodes, |change| {
             let is_same = created_object(change).is_none()
                 && change.old.as_deref().map(attached_volumes) == change.new.as_deref().map(attached_volumes);
-            Vec::from_iter((!is_same).then(|| Key::cluster(&change.key)))
+            (!is_same)
+                .then(|| Key::cluster(&change.key))
+                .into_iter()
+                .collect::<Vec<_>>()
         });
     }
 

@@ -273,7 +273,11 @@ fn attachments_stay_for_a_minute_after_their_driver_has_stopped_requiring_them()
 #[test]
 fn a_nodes_list_changes_only_by_what_is_attached_or_detached() {
     let told = |listed: &[&str], attached: bool, has_volume: bool| {
-        let listed = Vec::from_iter(listed.iter().map(|name| json!({"name": name})));
+        let listed: Vec<_> = listed
+            .iter()
+            .map(|name| json!({"name": name}))
+            .into_iter()
+            .collect();
         story(&node_status::plan(
             &node(json!({"status": {"volumesAttached": listed}})),
             &[attachment("n1", json!({"status": {"attached": attached}}))],

@@ -44,7 +44,10 @@ fn writes(changes: Value) -> String {
         trim(Arc::make_mut(&mut cached));
         Some(cached)
     };
-    let pods = Vec::from_iter([("old", "n1"), ("new", "n2")].into_iter().filter_map(replica));
+    let pods: Vec<_> = [("old", "n1"), ("new", "n2")]
+        .into_iter()
+        .filter_map(replica)
+        .collect();
     let around = Circumstances {
         set: &set,
         deployment: &|| case.get("deployment").cloned().map(object),

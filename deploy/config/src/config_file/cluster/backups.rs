@@ -108,7 +108,12 @@ mod tests {
         let schema = schema();
         assert_eq!(parse(&all.to_string()).expect("valid"), Some(policy));
         let keys = |map: &Value| {
-            std::collections::BTreeSet::from_iter(map.as_object().expect("a map").keys().cloned())
+            map.as_object()
+                .expect("a map")
+                .keys()
+                .cloned()
+                .into_iter()
+                .collect::<std::collections::BTreeSet<_>>()
         };
         assert_eq!(keys(&all), keys(&schema["properties"]));
         assert_eq!(keys(&all["s3"]), keys(&schema["properties"]["s3"]["properties"]));

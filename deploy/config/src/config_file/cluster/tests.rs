@@ -19,7 +19,12 @@ fn line(name: &'static str, machine: &str) -> Result<String, String> {
     let command = Command::new(name).args(keys.map(|key| Arg::new(key).long(key)));
     let flags = parse(FILE).unwrap().flags(&command, machine);
     let flags = flags.map_err(|error| error.to_string())?;
-    Ok(Vec::from_iter(flags.into_values().flatten()).join(" "))
+    Ok(flags
+        .into_values()
+        .flatten()
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(" "))
 }
 
 #[test]
@@ -115,7 +120,12 @@ machines: [{name: w1, role: worker, node-labels: 'a=no,c=d', system-reserved: {c
         "--system-reserved=cpu=200m",
     ];
     assert_eq!(
-        Vec::from_iter(file.flags(&join, "w1").unwrap().into_values().flatten()),
+        file.flags(&join, "w1")
+            .unwrap()
+            .into_values()
+            .flatten()
+            .into_iter()
+            .collect::<Vec<_>>(),
         expected
     );
 }

@@ -37,12 +37,12 @@ impl Contact {
         let client = api::client(env, std::slice::from_ref(&address), &ca_pem, credentials)?;
         Ok(Self {
             settings: permissions::settings(&client).await?,
-            proofs: Vec::from_iter(
-                unverified
-                    .names()
-                    .into_iter()
-                    .filter(|name| prepared::is_proof(name)),
-            ),
+            proofs: unverified
+                .names()
+                .into_iter()
+                .filter(|name| prepared::is_proof(name))
+                .into_iter()
+                .collect(),
             address,
             ca_pem,
             client,

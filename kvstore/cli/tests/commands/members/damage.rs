@@ -270,7 +270,7 @@ fn an_interrupted_creation_is_repeated_beside_foreign_files() {
     kvstore_storage_rocksdb::verify_store(&seat.data()).expect("a sound store");
     kvstore_storage::remove_store(&seat.data()).expect("removed");
     assert_eq!(
-        Vec::from_iter(files(&seat.data()).into_keys()),
+        files(&seat.data()).into_keys().collect::<Vec<_>>(),
         foreign.map(PathBuf::from)
     );
 }
@@ -322,7 +322,7 @@ fn a_large_store_is_verified_after_its_start_and_then_refused_until_it_is_sound(
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 32) as u32
         });
-        let value = Vec::from_iter(words.take(1 << 18).flat_map(u32::to_be_bytes));
+        let value: Vec<_> = words.take(1 << 18).flat_map(u32::to_be_bytes).collect();
         fs::write(&noise, value).expect("written");
         let input = fs::File::open(&noise).expect("opened");
         succeed(seat.etcdctl().args(["put", &format!("k{number}")]).stdin(input));

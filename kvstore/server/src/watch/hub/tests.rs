@@ -186,7 +186,7 @@ fn progress_that_is_requested_during_a_catch_up_never_speaks_for_the_watcher_tha
 fn more_equal_watchers_than_a_queue_has_places_stay_synced() {
     let hub = WatchHub::new(Revision(1));
     let mut stream = hub.subscribe();
-    let watch_ids = Vec::from_iter(0..2 * STREAM_QUEUE as i64);
+    let watch_ids: Vec<_> = (0..2 * STREAM_QUEUE as i64).collect();
     for watch_id in &watch_ids {
         hub.watch(stream.id, *watch_id, interest(), Revision::NONE);
     }

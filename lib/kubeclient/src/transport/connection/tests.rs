@@ -71,7 +71,9 @@ async fn a_connection_asks_again_after_a_timeout_or_a_failure_and_its_clones_get
     drop(connection);
     drop(next(&mut asks).await.expect("asks after the timeout"));
     let reply = next(&mut asks).await.expect("asks after the failure");
-    let token = offer.token(&HeaderMap::from_iter([(HEADER, ASK)]), drop).unwrap();
+    let token = offer
+        .token(&[(HEADER, ASK)].into_iter().collect::<HeaderMap>(), drop)
+        .unwrap();
     let response = Response::builder().header(HEADER, token).body(Full::default());
     reply.send(response.unwrap()).unwrap();
     assert!(next(&mut asks).await.is_none());

@@ -113,7 +113,10 @@ impl AllowRules<'_> {
         let mut conditions = Vec::new();
         for (protocol, Ports { numbers, names }) in by_protocol(ports)? {
             let field = format!("meta l4proto {protocol} th dport");
-            conditions.extend(Condition::one_of(&field, &Ranges::from_iter(numbers).ports()));
+            conditions.extend(Condition::one_of(
+                &field,
+                &numbers.into_iter().collect::<Ranges>().ports(),
+            ));
             if names.is_empty() {
                 continue;
             }
@@ -137,7 +140,7 @@ impl AllowRules<'_> {
                 "meta l4proto {protocol} {} daddr . th dport",
                 self.peers.family.header()
             );
-            conditions.extend(Condition::set(&field, &Vec::from_iter(elements)));
+            conditions.extend(Condition::set(&field, &elements.into_iter().collect::<Vec<_>>()));
         }
         Ok(conditions)
     }

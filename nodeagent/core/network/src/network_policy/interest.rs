@@ -52,7 +52,12 @@ pub struct PeerInterest {
 impl PeerWatch {
     /// Returns the label selector as a query parameter takes it. It is empty if it selects all pods.
     pub fn label_selector(&self) -> String {
-        Vec::from_iter(self.requirements.iter().map(ToString::to_string)).join(",")
+        self.requirements
+            .iter()
+            .map(ToString::to_string)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     fn covers(&self, other: &Self) -> bool {
@@ -182,7 +187,7 @@ fn bounded(exact: BTreeSet<PeerWatch>) -> BTreeSet<PeerWatch> {
         fitting.unwrap_or_else(|| [PeerWatch::default()].into())
     };
     // The watches of all namespaces sort first. Only they and those of its own namespace can cover a watch.
-    let sorted = Vec::from_iter(&watches);
+    let sorted: Vec<_> = watches.iter().collect();
     let wide = &sorted[..sorted.partition_point(|watch| watch.namespace.is_none())];
     let mut covered = Vec::new();
     for group in sorted.chunk_by(|one, other| one.namespace == other.namespace) {
@@ -261,7 +266,7 @@ mod tests {
             .local
             .chunks(1)
             .map(|pod| Arc::new(NamedPeers::new(&input.policies, pod)));
-        super::peer_interest(&Vec::from_iter(named), &input.namespaces)
+        super::peer_interest(&named.into_iter().collect::<Vec<_>>(), &input.namespaces)
     }
 
     fn watches(input: &PolicyInput) -> Vec<String> {
@@ -335,7 +340,10 @@ mod tests {
 
     #[test]
     fn too_many_watches_are_widened() {
-        let names = Vec::from_iter((0..=MAX_PEER_WATCHES).map(|number| format!("n{number:03}")));
+        let names: Vec<_> = (0..=MAX_PEER_WATCHES)
+            .map(|number| format!("n{number:03}"))
+            .into_iter()
+            .collect();
         let apps: Value = names.iter().map(|name| app(name)).collect();
         let merged = format!("shop:app in ({})", names.join(","));
         assert_eq!(watches(&input(&[("shop", from(apps))])), [merged]);

@@ -81,7 +81,12 @@ impl<'a> Selection<'a> {
     pub fn new(all: &'a [Arc<NetworkPolicy>], local: &'a [LocalPod]) -> Self {
         let mut policies: BTreeMap<&str, Vec<(&NetworkPolicy, Vec<usize>)>> = BTreeMap::new();
         let mut isolated = BTreeSet::new();
-        let mut by_namespace = Vec::from_iter(local.iter().map(LocalPod::policy_namespace).zip(0_usize..));
+        let mut by_namespace: Vec<_> = local
+            .iter()
+            .map(LocalPod::policy_namespace)
+            .zip(0_usize..)
+            .into_iter()
+            .collect();
         by_namespace.sort_unstable();
         for policy in all {
             let own = namespace(&policy.metadata);

@@ -87,7 +87,7 @@ pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Sele
         }
         from_pods.extend(entrances.iter().map(|entrance| format!("{entrance} drop\n")));
         if !egress.is_empty() {
-            sources = source_check(ip, &Vec::from_iter(egress.into_keys()));
+            sources = source_check(ip, &egress.into_keys().collect::<Vec<_>>());
         }
     }
     let chains = chains.text;
@@ -112,7 +112,7 @@ fn policy_chains(
             let selected = pods
                 .iter()
                 .filter_map(|pod| member(selection.local.get(*pod)?, peers.family));
-            let selected: &[_] = &Vec::from_iter(selected);
+            let selected: &[_] = &selected.into_iter().collect::<Vec<_>>();
             let expanded = budget.spend(|meter| {
                 let mut expanded = Vec::new();
                 for direction in Direction::for_policy(policy) {

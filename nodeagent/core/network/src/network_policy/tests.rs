@@ -178,7 +178,10 @@ fn an_invalid_or_oversized_policy_isolates_and_leaves_other_policies_alone() {
         let mut input = input(&[("shop", spec), ("shop", from_web())]);
         input.pods = vec![Arc::clone(&input.pods[0]); 500];
         let both = plan(&input);
-        assert_eq!(Vec::from_iter(both.rejected), [("shop/p0".to_owned(), error)]);
+        assert_eq!(
+            both.rejected.into_iter().collect::<Vec<_>>(),
+            [("shop/p0".to_owned(), error)]
+        );
         assert_eq!(rules(&both.text, "ingress", "10.244.1.3"), ONLY_WEB);
         input.policies.pop();
         assert_eq!(rules(&plan(&input).text, "ingress", "10.244.1.3"), ["drop"]);
@@ -199,7 +202,7 @@ fn namespaces_that_use_all_entries_leave_room_for_others() {
         ));
     }
     assert_eq!(
-        Vec::from_iter(plan(&input).rejected.into_keys()),
+        plan(&input).rejected.into_keys().collect::<Vec<_>>(),
         ["a/p2", "c/p5"]
     );
 }
@@ -245,7 +248,7 @@ fn only_known_pods_of_namespaces_without_policies_are_unisolated() {
         policies: vec![Arc::new(serde_json::from_value(policy).unwrap())],
         ..super::PolicyInput::default()
     };
-    assert_eq!(Vec::from_iter(input.unisolated_pods()), ["a"]);
+    assert_eq!(input.unisolated_pods().into_iter().collect::<Vec<_>>(), ["a"]);
 }
 
 #[test]

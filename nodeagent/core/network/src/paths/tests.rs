@@ -59,9 +59,10 @@ impl World {
             };
             world.plan.others.insert(range(n), route);
         }
-        let pods = Vec::from_iter(
-            (10..16).map(|n| json!({"addresses": [format!("10.244.1.{n}")], "nodeName": "n1"})),
-        );
+        let pods: Vec<_> = (10..16)
+            .map(|n| json!({"addresses": [format!("10.244.1.{n}")], "nodeName": "n1"}))
+            .into_iter()
+            .collect();
         let slice = json!({"addressType": "IPv4", "ports": [{"port": 80}], "endpoints": pods});
         world
             .endpoints
@@ -85,19 +86,23 @@ impl World {
             self.paths.follow(&origin, &self.plan);
             let mut probes = self.paths.probes(&self.endpoints, !self.has_policies);
             probes.retain(|probe| network(*probe, self.carrier()));
-            let answers = Vec::from_iter(probes.into_iter().map(|probe| match probe {
-                Probe::Echo {
-                    kind: Echo::Expiring,
-                    to,
-                    ..
-                } => Answer::Error {
-                    to,
-                    from: [10, 0, to.octets()[2], 1].into(),
-                },
-                Probe::Echo { kind, to, .. } => Answer::Echo(kind, to),
-                Probe::Agent(to) if self.has_no_agents => Answer::Refused(*to.ip()),
-                Probe::Syn(to) | Probe::Agent(to) => Answer::Accepted(*to.ip()),
-            }));
+            let answers: Vec<_> = probes
+                .into_iter()
+                .map(|probe| match probe {
+                    Probe::Echo {
+                        kind: Echo::Expiring,
+                        to,
+                        ..
+                    } => Answer::Error {
+                        to,
+                        from: [10, 0, to.octets()[2], 1].into(),
+                    },
+                    Probe::Echo { kind, to, .. } => Answer::Echo(kind, to),
+                    Probe::Agent(to) if self.has_no_agents => Answer::Refused(*to.ip()),
+                    Probe::Syn(to) | Probe::Agent(to) => Answer::Accepted(*to.ip()),
+                })
+                .into_iter()
+                .collect();
             self.paths.record(&answers);
             self.has_avoided |= !self.paths.avoided().is_empty();
             if let Some(peers) = self.paths.overlay_change() {

@@ -98,7 +98,7 @@ pub(super) mod tests {
     }
 
     pub fn links(all: impl IntoIterator<Item = Link>) -> Links {
-        Links(Vec::from_iter(all))
+        Links(all.into_iter().collect::<Vec<_>>())
     }
 
     #[test]

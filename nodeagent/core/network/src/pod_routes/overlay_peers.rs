@@ -57,9 +57,14 @@ impl OverlayPeers {
     pub fn value(&self) -> Option<String> {
         match self {
             Self::Listed(machines) if machines.is_empty() => None,
-            Self::Listed(machines) => {
-                Some(Vec::from_iter(machines.iter().map(Ipv4Addr::to_string)).join(","))
-            }
+            Self::Listed(machines) => Some(
+                machines
+                    .iter()
+                    .map(Ipv4Addr::to_string)
+                    .into_iter()
+                    .collect::<Vec<_>>()
+                    .join(","),
+            ),
             Self::All => Some("all".to_owned()),
             Self::Always => Some("always".to_owned()),
         }

@@ -70,7 +70,7 @@ pub fn encrypt(
         peers.entry(*key).or_insert(peer(*address, true));
     }
     let published = |name: &str| PublicKey::for_node(nodes.get(name)?);
-    let mut routes = Vec::from_iter(std::mem::take(&mut plan.others));
+    let mut routes: Vec<_> = std::mem::take(&mut plan.others).into_iter().collect();
     // A key stays with the Node that has it. Otherwise the older Node gets it.
     routes.sort_by_cached_key(|(range, route)| {
         let is_held = published(&route.node).is_some_and(|key| held.keys.contains(&((*range).into(), key)));
@@ -152,7 +152,12 @@ impl TunnelState {
         for (key, peer) in wanted.iter().filter(|(key, _)| Some(**key) != self.key) {
             let allowed = peer.allowed();
             if self.peers.get(key) != Some(&allowed) {
-                let allowed = Vec::from_iter(allowed.iter().map(ToString::to_string)).join(",");
+                let allowed = allowed
+                    .iter()
+                    .map(ToString::to_string)
+                    .into_iter()
+                    .collect::<Vec<_>>()
+                    .join(",");
                 let address = peer.address;
                 changes.push(format!(
                     "peer {key} endpoint {address}:{WIREGUARD_PORT} allowed-ips {allowed}"
@@ -214,7 +219,10 @@ mod tests {
             .map(|r| (r.node.as_str(), r.carrier))
             .collect();
         assert_eq!(routes, [("n2", Carrier::WireGuard)]);
-        assert_eq!(Vec::from_iter(plan.unreachable.keys()), ["n3", "n4", "n5", "n6"]);
+        assert_eq!(
+            plan.unreachable.keys().collect::<Vec<_>>(),
+            ["n3", "n4", "n5", "n6"]
+        );
         assert_eq!(plan.pod_mtu(&origin(None)), 1440);
     }
 
@@ -259,7 +267,7 @@ mod tests {
                 let mut origin = origin(Some("a"));
                 origin.held = held(&[], &TunnelState::parse(dump), &Links::default());
                 let plan = encrypt(plan(&nodes, &origin), &nodes, &BTreeMap::new(), &origin.held);
-                assert_eq!(Vec::from_iter(plan.problems().into_keys()), ["other"]);
+                assert_eq!(plan.problems().into_keys().collect::<Vec<_>>(), ["other"]);
                 origin.held = Held::default();
                 origin.held.recall(&plan.grants());
                 let rebooted = super::super::plan(&nodes, &origin);

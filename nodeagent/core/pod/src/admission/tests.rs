@@ -35,9 +35,11 @@ fn node(staying: &[Arc<Pod>]) -> NodeState {
 fn outcome(pod: &Pod, state: &NodeState) -> String {
     match verdict(pod, state) {
         Verdict::Reject(rejection) => rejection.reason,
-        Verdict::Preempt { victims, .. } => {
-            Vec::from_iter(victims.iter().filter_map(|pod| pod.metadata.name.clone())).join(" ")
-        }
+        Verdict::Preempt { victims, .. } => victims
+            .iter()
+            .filter_map(|pod| pod.metadata.name.clone())
+            .collect::<Vec<_>>()
+            .join(" "),
         other => format!("{other:?}"),
     }
 }

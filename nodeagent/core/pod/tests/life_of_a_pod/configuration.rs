@@ -24,7 +24,7 @@ fn a_sandbox_has_the_pods_size_ports_and_origin() {
     assert_eq!(sandbox.overhead.memory_limit_bytes, 1 << 20);
     assert_eq!(sandbox.port_mappings[0].container_port, 80);
     assert_eq!(
-        Vec::from_iter(sandbox.annotations.into_values()),
+        sandbox.annotations.into_values().collect::<Vec<_>>(),
         ["2026-01-01T00:00:00.000000000Z", "api"]
     );
 }

@@ -58,9 +58,13 @@ impl DnsZone {
                 hosts(labels, addresses.copied().map(without_ports).collect())
             }
             // CoreDNS ignores one or two labels before a pod's name.
-            [rest @ .., address, _, "pod"] if rest.len() <= 2 => {
-                hosts(labels, Vec::from_iter(undashed(address).map(without_ports)))
-            }
+            [rest @ .., address, _, "pod"] if rest.len() <= 2 => hosts(
+                labels,
+                undashed(address)
+                    .map(without_ports)
+                    .into_iter()
+                    .collect::<Vec<_>>(),
+            ),
             [rest @ .., service, namespace, "svc"] => match self.service(namespace, service) {
                 Some(ServiceRecords {
                     external_name: Some(target),

@@ -25,16 +25,24 @@ pub(super) fn add_records(reply: &mut Message, zone: &DnsZone, question: &Query,
             all.filter(|data| data.record_type() == kind).collect()
         }
         (Lookup::Hosts(found), RecordType::SRV) => locations(found, &mut reply.additionals),
-        (Lookup::Alias(target), RecordType::CNAME) => Vec::from_iter(full_name(target).map(alias)),
+        (Lookup::Alias(target), RecordType::CNAME) => {
+            full_name(target).map(alias).into_iter().collect::<Vec<_>>()
+        }
         (Lookup::Names(names), RecordType::PTR) => {
             let targets = names.iter().filter_map(|name| full_name(name));
             targets.map(|target| RData::PTR(PTR(target))).collect()
         }
-        (Lookup::Version, RecordType::TXT) => {
-            Vec::from_iter(TXT::try_new([SPECIFICATION.as_bytes()].into_iter()).map(RData::TXT))
-        }
-        (Lookup::Apex, RecordType::SOA) => Vec::from_iter(authority(zone).map(|record| record.data)),
-        (Lookup::Apex, RecordType::NS) => Vec::from_iter(name_server(zone, &mut reply.additionals)),
+        (Lookup::Version, RecordType::TXT) => TXT::try_new([SPECIFICATION.as_bytes()].into_iter())
+            .map(RData::TXT)
+            .into_iter()
+            .collect::<Vec<_>>(),
+        (Lookup::Apex, RecordType::SOA) => authority(zone)
+            .map(|record| record.data)
+            .into_iter()
+            .collect::<Vec<_>>(),
+        (Lookup::Apex, RecordType::NS) => name_server(zone, &mut reply.additionals)
+            .into_iter()
+            .collect::<Vec<_>>(),
         _ => Vec::new(),
     };
     // Rotate the records for each query, because most clients use only the first.

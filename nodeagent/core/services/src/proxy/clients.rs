@@ -21,7 +21,11 @@ impl ClientMap {
     pub fn restoration(&self, listing: &str) -> Option<String> {
         let (_, rest) = listing.split_once("elements = {")?;
         let (elements, _) = rest.split_once('}')?;
-        let elements = Vec::from_iter(elements.split(',').filter_map(remaining)).join(", ");
+        let elements = elements
+            .split(',')
+            .filter_map(remaining)
+            .collect::<Vec<_>>()
+            .join(", ");
         (!elements.is_empty())
             .then(|| format!("add element {} {TABLE} {} {{ {elements} }}\n", self.ip, self.name))
     }

@@ -218,7 +218,7 @@ mod tests {
                 .values()
                 .flatten()
                 .map(|(service, _)| service.to_string());
-            assert_eq!(Vec::from_iter(services), ["ns/twin"]);
+            assert_eq!(services.into_iter().collect::<Vec<_>>(), ["ns/twin"]);
             known.apply(&changes);
             assert_eq!(known.stale_flows(&listing()), before.stale_flows(&listing()));
             known.forget_removed(&changes);

@@ -119,7 +119,7 @@ pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<S
         .map(|server| format!("{} . {}", server.ip(), server.port()))
         .collect();
     let ip = family.header();
-    let servers = Vec::from_iter(servers).join(", ");
+    let servers = servers.into_iter().collect::<Vec<_>>().join(", ");
     let rule =
         |chain| format!("insert rule {ip} {TABLE} {chain} {ip} daddr . tcp dport {{ {servers} }} return\n");
     (!servers.is_empty()).then(|| ["sources", "dispatch", "refuse"].map(rule).concat())

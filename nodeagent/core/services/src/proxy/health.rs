@@ -89,7 +89,10 @@ mod tests {
         };
         let counts = |rules: &Ruleset| {
             let checks = rules.health_checks();
-            Vec::from_iter(checks.map(|(port, check)| (port, check.local_endpoints)))
+            checks
+                .map(|(port, check)| (port, check.local_endpoints))
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         assert_eq!(counts(&rules(Family::V4, "n3")), [(32000, 0)]);
         assert_eq!(counts(&rules(Family::V6, "n1")), [(32000, 0)]);

@@ -54,7 +54,7 @@ impl ServiceSizes {
 
     /// Returns the Services that exceed a limit. The largest ones are rejected first.
     pub fn rejected(&self) -> BTreeMap<Arc<str>, ServiceLimitError> {
-        let mut sizes = Vec::from_iter(&self.0);
+        let mut sizes: Vec<_> = self.0.iter().collect();
         sizes.sort_by_key(|(_, size)| size.ok());
         let mut cluster = 0;
         let mut namespaces = BTreeMap::new();

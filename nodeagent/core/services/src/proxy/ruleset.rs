@@ -235,7 +235,7 @@ impl Ruleset {
             }
             // Deletions in all maps come first, because a changed element is deleted and then added again.
             let gone = differing.iter().filter_map(|&(key, old, _)| Some((key, old?)));
-            let keys = Vec::from_iter(gone.clone().flat_map(|(key, old)| old.kernel_keys(key)));
+            let keys: Vec<_> = gone.clone().flat_map(|(key, old)| old.kernel_keys(key)).collect();
             for batch in keys.chunks(BATCH) {
                 let _ = writeln!(
                     out,

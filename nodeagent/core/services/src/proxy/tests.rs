@@ -77,7 +77,14 @@ fn a_detour_leaves_out_unreachable_endpoints_but_never_the_last() {
         let change = rules.change().expect("a change").text;
         assert!(change.lines().all(|line| line.contains(" detour_")), "{change}");
         for map in ["detour_tcp_ep1", "detour_tcp_npep1"] {
-            assert_eq!(Vec::from_iter(rules.elements_of(map).map(|(_, to)| to)), expected);
+            assert_eq!(
+                rules
+                    .elements_of(map)
+                    .map(|(_, to)| to)
+                    .into_iter()
+                    .collect::<Vec<_>>(),
+                expected
+            );
         }
         assert_eq!(rules.detour_renewal().is_some(), count == 1);
     }
@@ -96,7 +103,7 @@ fn a_detour_looks_for_a_clients_endpoint_among_all_before_it_chooses_another() {
         .filter(|line| line.contains(" detour_tcp_addr1_a10800 "));
     let maps = chain.filter_map(|rule| rule.split_once(" map @")?.1.split(' ').next());
     assert_eq!(
-        Vec::from_iter(maps),
+        maps.into_iter().collect::<Vec<_>>(),
         [
             "tcp_clients_addr",
             "detour_tcp_epid",
@@ -454,9 +461,13 @@ fn a_client_with_affinity_is_remembered_by_its_endpoint() {
 fn many_endpoints(count: u32) -> Arc<EndpointSlice> {
     let address = |index| std::net::Ipv4Addr::from_bits(0x0a00_0000 + index).to_string();
     let addresses: Vec<String> = (0..count).map(address).collect();
-    slice(&Vec::from_iter(
-        addresses.iter().map(|address| (address.as_str(), "n2", true)),
-    ))
+    slice(
+        &addresses
+            .iter()
+            .map(|address| (address.as_str(), "n2", true))
+            .into_iter()
+            .collect::<Vec<_>>(),
+    )
 }
 
 #[test]
@@ -475,7 +486,10 @@ fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
         let before = rules.full();
         rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));
         rules.change().expect("a change");
-        assert_eq!(Vec::from_iter(rules.rejected()), [("ns/web", rejection)]);
+        assert_eq!(
+            rules.rejected().into_iter().collect::<Vec<_>>(),
+            [("ns/web", rejection)]
+        );
         assert!(!rules.full().contains("add element"));
         rules.set_slice("ns/web-0", Some(&many), Some(few));
         assert_eq!(rules.full(), before);
@@ -514,7 +528,10 @@ fn a_service_loses_only_the_frontends_that_are_reserved_and_only_while_they_are(
     assert!(text.contains("10.96.0.5 . tcp . 6443") && !text.contains("10.0.0.1") && !text.contains("2380"));
     assert_eq!(rules.health_checks().count(), 0);
     let conflict = "port 2379/TCP belongs to the control plane (and 2 more)";
-    assert_eq!(Vec::from_iter(rules.conflicts()), [("ns/web", conflict)]);
+    assert_eq!(
+        rules.conflicts().into_iter().collect::<Vec<_>>(),
+        [("ns/web", conflict)]
+    );
     rules.set_reservations(&Reservations::default());
     assert_eq!(rules.full(), before);
     assert_eq!(rules.conflicts().count(), 0);
@@ -543,7 +560,10 @@ fn a_service_takes_no_address_and_port_from_another_namespace() {
         rules.set_service("a/web", Some(made(other, year)));
         assert_eq!(rules.change(), None);
         let conflict = "port 443/TCP of 192.0.2.1 belongs to another Service";
-        assert_eq!(Vec::from_iter(rules.conflicts()), [("a/web", conflict)]);
+        assert_eq!(
+            rules.conflicts().into_iter().collect::<Vec<_>>(),
+            [("a/web", conflict)]
+        );
         rules.set_service("ns/web", None);
         rules.change().expect("a change");
         assert_eq!(

@@ -93,7 +93,10 @@ mod tests {
         let log = dir.path().join("0.log");
         rotate(&log, &among(&log, &names), "20260102-000000", 4).unwrap();
         let left = fs::read_dir(dir.path()).unwrap();
-        let mut left = Vec::from_iter(left.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
+        let mut left: Vec<_> = left
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .into_iter()
+            .collect();
         left.sort();
         assert_eq!(
             left.join(" "),

@@ -76,7 +76,11 @@ impl Sockets {
         if peer.peer_cred()?.uid() != rustix::process::geteuid().as_raw() {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        let all = Vec::from_iter(self.0.iter().flat_map(|(udp, tcp)| [udp.as_fd(), tcp.as_fd()]));
+        let all: Vec<_> = self
+            .0
+            .iter()
+            .flat_map(|(udp, tcp)| [udp.as_fd(), tcp.as_fd()])
+            .collect();
         let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
         let mut control = SendAncillaryBuffer::new(&mut space);
         if !control.push(SendAncillaryMessage::ScmRights(&all)) {

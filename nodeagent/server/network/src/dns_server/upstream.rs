@@ -103,7 +103,7 @@ impl Upstream {
                 report.failures.entry(server.address).or_insert((0, error)).0 += count;
             }
         }
-        let problems = Vec::from_iter(routes.pools.values().filter_map(|pool| pool.problem()));
+        let problems: Vec<_> = routes.pools.values().filter_map(|pool| pool.problem()).collect();
         report.problem = (!problems.is_empty()).then(|| problems.join("; "));
         report
     }
@@ -181,7 +181,13 @@ impl Pool {
         if !self.outage.lock().check(is_down, self.created.elapsed()) {
             return None;
         }
-        let servers = Vec::from_iter(self.servers.iter().map(|server| server.address.to_string())).join(", ");
+        let servers = self
+            .servers
+            .iter()
+            .map(|server| server.address.to_string())
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         Some(match is_down {
             _ if servers.is_empty() => "the machine has no name server for external names".to_owned(),
             true => format!("no name server responds: {servers}"),

@@ -87,7 +87,11 @@ impl Peers {
             spare -= usize::from(is_spare);
             pods.is_wanted || is_spare
         });
-        let mut peers = Vec::from_iter(self.pods.values_mut().flat_map(|pods| pods.watch.take()));
+        let mut peers: Vec<_> = self
+            .pods
+            .values_mut()
+            .flat_map(|pods| pods.watch.take())
+            .collect();
         peers.sort_by(|one, other| (one.key(), other.version).cmp(&(other.key(), one.version)));
         peers.dedup_by(|older, newest| older.key() == newest.key());
         input.pods = peers.iter().map(|peer| Arc::clone(&peer.pod)).collect();

@@ -41,11 +41,12 @@ impl Sandboxes {
     /// Returns the sandboxes that have addresses. Ready and newer sandboxes come first, so that they take
     /// precedence if two sandboxes have the same address.
     pub fn pods(&self) -> Vec<LocalPod> {
-        let mut all = Vec::from_iter(
-            self.by_id
-                .values()
-                .filter(|sandbox| !sandbox.local.addresses.is_empty()),
-        );
+        let mut all: Vec<_> = self
+            .by_id
+            .values()
+            .filter(|sandbox| !sandbox.local.addresses.is_empty())
+            .into_iter()
+            .collect();
         all.sort_by_key(|sandbox| Reverse((sandbox.observed.ready, sandbox.observed.created_at)));
         all.into_iter().map(|sandbox| sandbox.local.clone()).collect()
     }
@@ -60,10 +61,10 @@ impl Sandboxes {
     ) -> Result<(), RulesError> {
         let listed = tokio::time::timeout(TIMEOUT, self.list(context, sink)).await;
         let pods = [own.statics.list(), own.bound.list()].concat();
-        let pods = BTreeMap::from_iter(
-            pods.iter()
-                .filter_map(|pod| Some((pod.metadata.uid.as_deref()?, pod))),
-        );
+        let pods: BTreeMap<_, _> = pods
+            .iter()
+            .filter_map(|pod| Some((pod.metadata.uid.as_deref()?, pod)))
+            .collect();
         for sandbox in self.by_id.values_mut() {
             if let Some(pod) = pods.get(sandbox.pod_uid.as_str())
                 && !std::ptr::eq(sandbox.trimmed_from.as_ptr(), Arc::as_ptr(pod))

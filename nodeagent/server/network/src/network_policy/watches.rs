@@ -141,7 +141,7 @@ impl Watches {
                 let is_known = known.is_some();
                 let all = closed_if_unknown(name, known).into_iter();
                 let isolating = all.filter(|policy| pods.iter().any(|pod| pod.is_isolated_by(policy)));
-                let isolating = Vec::from_iter(isolating.map(closed_if_unreadable));
+                let isolating: Vec<_> = isolating.map(closed_if_unreadable).into_iter().collect();
                 policies.extend_from_slice(&isolating);
                 tenant.named = Arc::new(NamedPeers::new(&isolating, &pods));
                 tenant.isolating = is_known.then_some(isolating);
@@ -154,7 +154,12 @@ impl Watches {
             local,
             ..PolicyInput::default()
         };
-        let named = Vec::from_iter(self.tenants.values().map(|tenant| Arc::clone(&tenant.named)));
+        let named: Vec<_> = self
+            .tenants
+            .values()
+            .map(|tenant| Arc::clone(&tenant.named))
+            .into_iter()
+            .collect();
         let is_complete = self.peers.fill(context, named, &mut input);
         (input, is_complete)
     }
@@ -295,7 +300,12 @@ mod tests {
 
     #[test]
     fn unneeded_namespaces_are_dropped_together() {
-        let names = |count: usize| BTreeSet::from_iter((0..count).map(|number| number.to_string()));
+        let names = |count: usize| {
+            (0..count)
+                .map(|number| number.to_string())
+                .into_iter()
+                .collect::<BTreeSet<_>>()
+        };
         let most = 2 + SPARE_NAMESPACES;
         for (held, wanted) in [(1, 2), (most, most), (most + 1, 2)] {
             let held = Namespaces::Only(names(held));

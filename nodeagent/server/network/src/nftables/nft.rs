@@ -80,7 +80,7 @@ impl RulesetSink for Nft {
             .take(2)
             .map(|line| format!("; {line:.MAX_ERROR_LINE$}"));
         let status = output.status;
-        let lines = String::from_iter(lines);
+        let lines: String = lines.into_iter().collect();
         Err(io::Error::other(format!("nft failed with {status}{lines}")))
     }
 
@@ -132,7 +132,7 @@ impl RulesetSink for Nft {
         }
         sleep(ANSWER_GRACE).await;
         // An entry that has been answered meanwhile no longer equals the listed one.
-        let attempts = BTreeSet::from_iter(listing);
+        let attempts: BTreeSet<_> = listing.into_iter().collect();
         let still_waits = move |flow: &Flow| attempts.contains(flow);
         call(tools::TIMEOUT, move |kernel| kernel.delete_flows(&still_waits)).await
     }

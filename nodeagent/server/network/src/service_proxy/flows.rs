@@ -87,7 +87,7 @@ impl FlowCleaner {
             self.search_due.notified().await;
             // This also notices a loss during the search.
             let node_lost = self.node_lost.notified();
-            let abandoned = Vec::from_iter(std::mem::take(&mut *self.abandoned.lock()));
+            let abandoned: Vec<_> = std::mem::take(&mut *self.abandoned.lock()).into_iter().collect();
             if abandoned.is_empty() {
                 continue;
             }

@@ -100,7 +100,7 @@ impl Address for Machine {
             let links = kernel.links()?.into_iter();
             let holders = links.filter(|link| link.subnets().any(|subnet| subnet == net));
             let removals = holders.map(|link| Change::Address(Verb::Delete, link.name, net.into()));
-            kernel.apply(&Vec::from_iter(removals))
+            kernel.apply(&removals.into_iter().collect::<Vec<_>>())
         });
         if let Err(error) = removed.await {
             tracing::warn!(%error, "failed to remove the virtual IP");
@@ -119,11 +119,10 @@ impl Machine {
     fn ask(self) -> io::Result<Option<(arp::Mac, Ipv4Addr)>> {
         let (link, mac) = self.link()?;
         // Linux responds on each of its devices in the same network.
-        let own = Vec::from_iter(
-            pnet_datalink::interfaces()
-                .into_iter()
-                .filter_map(|link| link.mac),
-        );
+        let own: Vec<_> = pnet_datalink::interfaces()
+            .into_iter()
+            .filter_map(|link| link.mac)
+            .collect();
         let (mut sender, mut receiver) = open(&link)?;
         (0..COPIES).try_for_each(|_| send(sender.as_mut(), &arp::probe(mac, self.address)))?;
         let sent_at = Instant::now();

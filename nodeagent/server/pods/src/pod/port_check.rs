@@ -35,7 +35,11 @@ pub fn check_ports(
     Box::pin(async move {
         let node = context.config.node_name.clone();
         let local = slices.index("proxied to this node", move |slice| {
-            Vec::from_iter(proxied_endpoints(slice, &node).next().map(|_| node.clone()))
+            proxied_endpoints(slice, &node)
+                .next()
+                .map(|_| node.clone())
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         let node = &context.config.node_name;
         let mut checks: BTreeMap<String, (PortCheck, LinkCheck)> = BTreeMap::new();

@@ -104,7 +104,7 @@ pub(super) fn for_services(
         return earlier.clone();
     }
     let links = model.pod.spec.as_ref().and_then(|s| s.enable_service_links) != Some(false);
-    let mut services = Vec::from_iter(context.services.get("default/kubernetes"));
+    let mut services: Vec<_> = context.services.get("default/kubernetes").into_iter().collect();
     if links {
         services.extend(context.services.list_namespace(&model.namespace));
     }

@@ -96,7 +96,7 @@ impl FakeRuntime {
         let range = format!("{pod_prefix}.0/24").parse::<IpNet>().ok();
         Self {
             clock,
-            pod_ranges: Box::new(move || Vec::from_iter(range)),
+            pod_ranges: Box::new(move || range.into_iter().collect::<Vec<_>>()),
             runs_any_pod: false,
             behaviour_changed: Notify::new(),
             state: Mutex::new(State::default()),
@@ -572,7 +572,11 @@ mod tests {
 
     async fn runtime(ranges: &[&str]) -> FakeRuntime {
         let host = Arc::new(FakeHost::new(1, 1 << 30));
-        let ranges = Vec::from_iter(ranges.iter().map(|range| range.parse().unwrap()));
+        let ranges: Vec<_> = ranges
+            .iter()
+            .map(|range| range.parse().unwrap())
+            .into_iter()
+            .collect();
         host.configure_pod_network(&ranges, 1500).await.unwrap();
         FakeRuntime::for_simulated_node(Arc::new(SystemClock), host)
     }
@@ -629,7 +633,11 @@ mod tests {
             runtime.start_container(&id).await.unwrap();
         }
         let containers = runtime.observe("a").await.unwrap().containers;
-        let states = Vec::from_iter(containers.iter().map(|c| (c.is_running(), c.exit_code)));
+        let states: Vec<_> = containers
+            .iter()
+            .map(|c| (c.is_running(), c.exit_code))
+            .into_iter()
+            .collect();
         assert_eq!(states, [(false, 0), (true, 0)]);
     }
 }

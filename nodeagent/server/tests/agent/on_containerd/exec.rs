@@ -64,7 +64,10 @@ async fn a_command_gets_all_of_its_input_whatever_it_does_with_its_outputs() {
     );
 
     let files = std::fs::read_dir(&world.config.run_dir).expect("a directory");
-    let names = Vec::from_iter(files.map(|file| file.expect("a file").file_name()));
+    let names: Vec<_> = files
+        .map(|file| file.expect("a file").file_name())
+        .into_iter()
+        .collect();
     assert!(
         !names
             .iter()

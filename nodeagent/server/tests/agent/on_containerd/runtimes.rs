@@ -140,7 +140,7 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
         remove_pods(&world.config).await.expect("removed");
     }
     let left = all.list_pods().await.expect("a runtime that still runs");
-    assert_eq!(Vec::from_iter(left.keys()), ["f"]);
+    assert_eq!(left.keys().collect::<Vec<_>>(), ["f"]);
     assert!(left["f"].sandboxes[&foreign]);
     assert_eq!(std::fs::read_dir(&networks).expect("a directory").count(), 0);
     all.stop_sandbox(&foreign).await.expect("stopped");

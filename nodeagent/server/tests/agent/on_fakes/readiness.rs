@@ -106,7 +106,15 @@ async fn after_a_power_cut_sandboxes_wait_for_the_network_unless_they_use_the_ho
             "spec": {"nodeName": "n1", "hostNetwork": host_network, "containers": containers}});
         world.api.put("pods", "default", name, pod);
     };
-    let running = || Vec::from_iter(world.runtime.running().into_iter().map(|(_, pod, _)| pod));
+    let running = || {
+        world
+            .runtime
+            .running()
+            .into_iter()
+            .map(|(_, pod, _)| pod)
+            .into_iter()
+            .collect::<Vec<_>>()
+    };
     let has_waited = |name: &str| {
         let mut events = world.api.list("events").into_iter();
         events.any(|event| event["reason"] == "NetworkNotReady" && event["involvedObject"]["name"] == name)

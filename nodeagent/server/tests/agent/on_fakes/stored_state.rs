@@ -27,11 +27,11 @@ async fn a_nodes_overwritten_status_is_repaired_but_a_deleted_node_stays_away() 
             .is_some_and(|node| node["status"]["addresses"].is_array())
     };
     let events = |reason: &str| {
-        Vec::from_iter(
-            api.list("events")
-                .into_iter()
-                .filter(|event| event["reason"] == reason),
-        )
+        api.list("events")
+            .into_iter()
+            .filter(|event| event["reason"] == reason)
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     eventually("a ready node", || !events("NodeReady").is_empty()).await;
     api.change("nodes", "", "n1", json!({"status": {"addresses": null}}));

@@ -304,7 +304,7 @@ async fn routes_follow_the_nodes_and_leave_out_simulated_ones() {
             "spec": {"podCIDR": format!("10.244.{number}.0/24")}});
         world.api.put("nodes", "", name, node);
     };
-    let routed = || Vec::from_iter(world.host.routes().into_values());
+    let routed = || world.host.routes().into_values().collect::<Vec<_>>();
     node("real", 2, json!({}));
     node("simulated", 3, json!({"trireme.io/simulated": "true"}));
     world.start_with_kernel();

@@ -104,7 +104,10 @@ async fn with_se_linux_the_runtime_relabels_all_mounts_but_those_of_the_host() {
         runs(&world, "c").await;
         let mounts = world.runtime.configuration("c").expect("a container").mounts;
         let relabeled = mounts.iter().filter(|mount| mount.relabel);
-        let relabeled = Vec::from_iter(relabeled.map(|mount| mount.container_path.as_str()));
+        let relabeled: Vec<_> = relabeled
+            .map(|mount| mount.container_path.as_str())
+            .into_iter()
+            .collect();
         let expected = match has_se_linux {
             true => "/data /e /part /etc/hosts /dev/termination-log",
             false => "",
@@ -130,7 +133,7 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
         let volumes = volumes
             .split(' ')
             .map(|name| dir.join(format!("volumes/kubernetes.io~{name}")));
-        Vec::from_iter(volumes.chain([dir.join("etc-hosts")]))
+        volumes.chain([dir.join("etc-hosts")]).collect::<Vec<_>>()
     };
     let stock = |dir| layout(dir, "empty-dir/e configmap/m secret/s downward-api/d nfs/pv");
     let mut old = layout(

@@ -75,7 +75,12 @@ fn template(mut pod: Edit<'_, PodTemplateSpec<'static>>, old: PodTemplateSpec<'_
     let annotations = pod.view().metadata().annotations();
     let stored = old.metadata().annotations();
     let is_added = |key: &&str| annotations.contains_key(key) && !stored.contains_key(key);
-    for key in Vec::from_iter(INIT_CONTAINER_ANNOTATIONS.into_iter().filter(is_added)) {
+    for key in INIT_CONTAINER_ANNOTATIONS
+        .into_iter()
+        .filter(is_added)
+        .into_iter()
+        .collect::<Vec<_>>()
+    {
         pod.metadata().map_mut(ObjectMeta::ANNOTATIONS).remove(key);
     }
     let old = old.spec();

@@ -22,7 +22,7 @@ const MAX_INDEXES: usize = 64 * 1024;
 pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let rules = spec.pod_failure_policy().rules();
     let path = path.child("rules");
-    let mut errors = Vec::from_iter(at_most(rules.len(), MAX_RULES, &path));
+    let mut errors: Vec<_> = at_most(rules.len(), MAX_RULES, &path).into_iter().collect();
     for (rule, path) in items(rules, &path) {
         let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
         errors.extend(check::one_of(rule, Rule::ACTION, &path, &actions));
@@ -54,7 +54,9 @@ pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
 }
 
 fn exit_codes(codes: ExitCodes<'_>, spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::one_of(codes, ExitCodes::OPERATOR, path, &["In", "NotIn"]));
+    let mut errors: Vec<_> = check::one_of(codes, ExitCodes::OPERATOR, path, &["In", "NotIn"])
+        .into_iter()
+        .collect();
     let pod = spec.template().spec();
     let mut containers = pod.containers().iter().chain(pod.init_containers());
     if let Some(name) = codes.container_name()
@@ -96,7 +98,7 @@ pub(super) fn success_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     }
     let path = path.child("rules");
     let rules = policy.rules();
-    let mut errors = Vec::from_iter(at_most(rules.len(), MAX_RULES, &path));
+    let mut errors: Vec<_> = at_most(rules.len(), MAX_RULES, &path).into_iter().collect();
     if rules.is_empty() {
         let why = "at least one rules must be specified when the successPolicy is specified";
         errors.push(FieldError::required(&path, why));

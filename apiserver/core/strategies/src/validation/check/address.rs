@@ -76,7 +76,7 @@ pub(in crate::validation) fn interface_address(text: &str, path: &FieldPath) -> 
 
 fn canonical(text: &str, wanted: String, path: &FieldPath) -> ErrorList {
     let error = || FieldError::invalid(path, text, format!("must be in canonical form ({wanted:?})"));
-    Vec::from_iter((text != wanted).then(error))
+    (text != wanted).then(error).into_iter().collect()
 }
 
 /// Warns about an address that isn't in canonical form (`GetWarningsForIP`).

@@ -14,7 +14,9 @@ const MAX_MESSAGE: usize = 32 * 1024;
 pub(in crate::validation) fn conditions(list: List<'_, Condition<'_>>, path: &FieldPath) -> ErrorList {
     let mut seen = BTreeSet::new();
     each(list, path, |condition, path| {
-        let mut errors = Vec::from_iter(unique(&mut seen, condition.type_(), &path.child("type")));
+        let mut errors: Vec<_> = unique(&mut seen, condition.type_(), &path.child("type"))
+            .into_iter()
+            .collect();
         errors.extend(qualified_name(condition.type_(), &path.child("type")));
         errors.extend(supported(
             condition.status(),
@@ -56,7 +58,10 @@ fn reason(text: &str, path: &FieldPath) -> ErrorList {
                alphanumeric characters or '_,:', and must end with an alphanumeric character or '_' (e.g. 'my_name',  \
                or 'MY_NAME',  or 'MyName',  or 'ReasonA,ReasonB',  or 'ReasonA:ReasonB', regex used for validation is \
                '[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?')";
-    let mut errors = Vec::from_iter((!is_valid).then(|| FieldError::invalid(path, text, why)));
+    let mut errors: Vec<_> = (!is_valid)
+        .then(|| FieldError::invalid(path, text, why))
+        .into_iter()
+        .collect();
     errors.extend(max_bytes(text, MAX_REASON, path));
     errors
 }

@@ -14,12 +14,9 @@ pub(super) fn validate(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
         return ErrorList::new();
     };
     let strategy = conversion.strategy();
-    let mut errors = Vec::from_iter(check::one_of(
-        conversion,
-        Conversion::STRATEGY,
-        path,
-        &["None", "Webhook"],
-    ));
+    let mut errors: Vec<_> = check::one_of(conversion, Conversion::STRATEGY, path, &["None", "Webhook"])
+        .into_iter()
+        .collect();
     if strategy != "None" && spec.preserve_unknown_fields() {
         let why = "must be None if spec.preserveUnknownFields is true";
         errors.push(FieldError::invalid(&path.child("strategy"), strategy, why));

@@ -288,7 +288,7 @@ fn map_list(schema: Schema<'_>, items: Schema<'_>, path: &FieldPath, errors: &mu
             format!("must only have a single schema {IF_MAP}"),
         )),
     }
-    let unique = BTreeSet::from_iter(keys);
+    let unique: BTreeSet<_> = keys.into_iter().collect();
     if items.type_() == "object" {
         let mut fail = |why| errors.push(FieldError::invalid(&keys_path, keys.as_slice(), why));
         if unique.iter().any(|key| !items.properties().contains_key(key)) {
@@ -298,7 +298,7 @@ fn map_list(schema: Schema<'_>, items: Schema<'_>, path: &FieldPath, errors: &mu
             fail("must not contain duplicate entries");
         }
     }
-    let required = BTreeSet::from_iter(items.required());
+    let required: BTreeSet<_> = items.required().into_iter().collect();
     for (name, key) in items
         .properties()
         .iter()

@@ -60,7 +60,11 @@ pub(super) fn validate(
     options: Options<'_>,
     path: &FieldPath,
 ) -> ErrorList {
-    let mut errors = Vec::from_iter(has_status.then(|| with_status(root, path)).flatten());
+    let mut errors: Vec<_> = has_status
+        .then(|| with_status(root, path))
+        .flatten()
+        .into_iter()
+        .collect();
     let mut known = options
         .known
         .iter()

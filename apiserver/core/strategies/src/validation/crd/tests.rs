@@ -51,7 +51,11 @@ fn an_established_definition_keeps_what_its_objects_are_stored_by() {
     new["status"]["storedVersions"] = json!(["v1", "v2"]);
     new["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v1"],
         "clientConfig": {"url": "https://a.example", "caBundle": "Cg=="}}});
-    let fields = Vec::from_iter(update(&new, &old).iter().map(|error| error.field.to_string()));
+    let fields: Vec<_> = update(&new, &old)
+        .iter()
+        .map(|error| error.field.to_string())
+        .into_iter()
+        .collect();
     assert_eq!(
         fields,
         [

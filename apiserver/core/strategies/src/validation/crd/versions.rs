@@ -82,7 +82,14 @@ pub(super) fn validate(spec: Spec<'_>, options: Options<'_>, path: &FieldPath) -
         }
     }
     let mut fail = |why: &str| errors.push(FieldError::invalid(&list_path, names(spec), why));
-    if BTreeSet::from_iter(versions.iter().map(Version::name)).len() != versions.len() {
+    if versions
+        .iter()
+        .map(Version::name)
+        .into_iter()
+        .collect::<BTreeSet<_>>()
+        .len()
+        != versions.len()
+    {
         fail("must contain unique version names");
     }
     if versions.iter().filter(|version| version.storage()).count() != 1 {
@@ -114,11 +121,14 @@ pub(super) fn stored(crd: Crd<'_>) -> ErrorList {
     let unlisted = versions
         .iter()
         .find(|version| version.storage() && !stored.contains(version.name()));
-    let mut errors = Vec::from_iter(unlisted.map(|version| {
-        let why = format!("must have the storage version {}", version.name());
-        FieldError::invalid(&path, stored.as_slice(), why)
-    }));
-    let known = BTreeSet::from_iter(versions.iter().map(Version::name));
+    let mut errors: Vec<_> = unlisted
+        .map(|version| {
+            let why = format!("must have the storage version {}", version.name());
+            FieldError::invalid(&path, stored.as_slice(), why)
+        })
+        .into_iter()
+        .collect();
+    let known: BTreeSet<_> = versions.iter().map(Version::name).into_iter().collect();
     for (name, path) in check::items(stored, &path).filter(|(name, _)| !known.contains(name)) {
         let why = format!(
             "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until \
@@ -197,7 +207,7 @@ fn column(column: Column<'_>, path: &FieldPath) -> ErrorList {
         "int64",
         "password",
     ];
-    let mut errors = Vec::from_iter(check::required(column, Column::NAME, path));
+    let mut errors: Vec<_> = check::required(column, Column::NAME, path).into_iter().collect();
     for (field, allowed) in [(Column::TYPE, &TYPES[..]), (Column::FORMAT, &FORMATS[..])] {
         let why = || format!("must be one of {}", allowed.join(","));
         match column.get_as(field) {

@@ -58,7 +58,10 @@ fn values(
     path: &FieldPath,
 ) -> ErrorList {
     let values = policy.valid_values().as_slice().iter();
-    let values = Vec::from_iter(values.map(|value| amount(Some(value)).unwrap_or_default()));
+    let values: Vec<_> = values
+        .map(|value| amount(Some(value)).unwrap_or_default())
+        .into_iter()
+        .collect();
     if let Some(error) = check::at_most(values.len(), MAX_VALUES, path) {
         return vec![error];
     }

@@ -142,11 +142,13 @@ fn device_status(device: AllocatedDeviceStatus<'_>, path: &FieldPath) -> ErrorLi
 }
 
 fn network(data: NetworkDeviceData<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::max_bytes(
+    let mut errors: Vec<_> = check::max_bytes(
         data.interface_name(),
         MAX_INTERFACE_NAME,
         &path.child("interfaceName"),
-    ));
+    )
+    .into_iter()
+    .collect();
     errors.extend(check::max_bytes(
         data.hardware_address(),
         MAX_HARDWARE_ADDRESS,
@@ -170,7 +172,9 @@ fn allocation_errors(
     let devices = allocation.devices();
     let at = path.child("devices.results");
     let mut errors = bounded(devices.results(), MAX_RESULTS, &at, |result, path| {
-        let mut errors = Vec::from_iter(reference(result.request(), &path.child("request"), names));
+        let mut errors: Vec<_> = reference(result.request(), &path.child("request"), names)
+            .into_iter()
+            .collect();
         errors.extend(identity(result.cast(), path));
         errors.extend(binding_conditions(
             result.binding_conditions(),

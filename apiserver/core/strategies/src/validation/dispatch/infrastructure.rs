@@ -29,7 +29,7 @@ pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> Err
         (CERTIFICATES, _) => certificates::request(object),
         (DEVICES, "resourceclaims") => devices::claim(object),
         (EVENTS, _) => event::create(object),
-        (NETWORKING, "ingresses") => Vec::from_iter(networking::ingress_create(object)),
+        (NETWORKING, "ingresses") => networking::ingress_create(object).into_iter().collect::<Vec<_>>(),
         (NETWORKING, "servicecidrs") => networking::service_cidr(object),
         _ => ErrorList::new(),
     });
@@ -40,7 +40,7 @@ pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> Err
 fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
     let mut errors = finalizer_names(group, plural, object);
     errors.extend(match (group, plural) {
-        ("", "namespaces") => Vec::from_iter(cluster::disabled_parts(object)),
+        ("", "namespaces") => cluster::disabled_parts(object).into_iter().collect::<Vec<_>>(),
         ("", "configmaps") => config::config_map(object),
         ("", "secrets") => config::secret(object),
         ("", "persistentvolumes") => storage::volume(object),
@@ -107,12 +107,14 @@ fn changes(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
         ("", "persistentvolumeclaims") => storage::claim_update(new, old),
         ("", "services") => service::update(new, old),
         ("", "nodes") => node::update(new, old),
-        ("", "resourcequotas") => Vec::from_iter(quota::quota_update(new, old)),
+        ("", "resourcequotas") => quota::quota_update(new, old).into_iter().collect::<Vec<_>>(),
         ("discovery.k8s.io", "endpointslices") => immutable(new, old, &[EndpointSlice::ADDRESS_TYPE]),
         ("scheduling.k8s.io", "priorityclasses") => scheduling::priority_class_update(new, old),
         ("node.k8s.io", "runtimeclasses") => immutable(new, old, &[RuntimeClass::HANDLER]),
         (EVENTS, _) => event::update(new, old),
-        (RBAC, "rolebindings" | "clusterrolebindings") => Vec::from_iter(rbac::binding_update(new, old)),
+        (RBAC, "rolebindings" | "clusterrolebindings") => {
+            rbac::binding_update(new, old).into_iter().collect::<Vec<_>>()
+        }
         (DEVICES, "resourceclaims") => immutable(new, old, &[ResourceClaim::SPEC]),
         (DEVICES, "resourceclaimtemplates") => immutable(new, old, &[ResourceClaimTemplate::SPEC]),
         (DEVICES, "resourceslices") => devices::slice_update(new, old),
@@ -162,7 +164,7 @@ pub(in super::super) fn subresource(
 fn subresource_fields(group: &str, plural: &str, subresource: &str, object: &Value) -> ErrorList {
     match (group, plural) {
         ("", "namespaces") if subresource == "finalize" => cluster::namespace_finalize(object),
-        ("", "namespaces") => Vec::from_iter(cluster::namespace_status(object)),
+        ("", "namespaces") => cluster::namespace_status(object).into_iter().collect::<Vec<_>>(),
         ("", "nodes") => node::status(object),
         ("", "persistentvolumeclaims") => storage::claim_status(object),
         ("", "resourcequotas") => quota::quota_status(object),

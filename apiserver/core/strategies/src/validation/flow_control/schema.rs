@@ -201,6 +201,9 @@ fn verbs(verbs: List<'_, &str>, path: &FieldPath) -> ErrorList {
 
 /// Checks that `*` is the only item of a list. Returns `None` if the list doesn't contain `*`.
 fn wildcard(list: List<'_, &str>, path: &FieldPath, noun: &str) -> Option<ErrorList> {
-    list.contains("*")
-        .then(|| Vec::from_iter(check::lone_wildcard(list, path, noun)))
+    list.contains("*").then(|| {
+        check::lone_wildcard(list, path, noun)
+            .into_iter()
+            .collect::<Vec<_>>()
+    })
 }

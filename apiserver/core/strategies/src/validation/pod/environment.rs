@@ -186,7 +186,7 @@ pub(super) fn field_reference(
         let why = format!("error converting fieldPath: field label not supported: {field}");
         return vec![FieldError::invalid(&at, field, why)];
     }
-    Vec::from_iter(supported(field, &at, allowed))
+    supported(field, &at, allowed).into_iter().collect()
 }
 
 const RESOURCES: [&str; 6] = [

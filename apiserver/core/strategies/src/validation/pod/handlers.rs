@@ -78,7 +78,11 @@ fn handler(handler: LifecycleHandler<'_>, spec: PodSpec<'_>, path: &FieldPath) -
     let sleep = handler.sleep();
     visit("exec", exec.is_set(), &|path| {
         let missing = || FieldError::required(&path.child("command"), "");
-        Vec::from_iter(exec.command().is_empty().then(missing))
+        exec.command()
+            .is_empty()
+            .then(missing)
+            .into_iter()
+            .collect::<Vec<_>>()
     });
     visit("httpGet", http.is_set(), &|path| http_get(http, path));
     visit("tcpSocket", tcp.is_set(), &|path| {
@@ -88,7 +92,9 @@ fn handler(handler: LifecycleHandler<'_>, spec: PodSpec<'_>, path: &FieldPath) -
         check::port_number(grpc.port(), &path.child("port"))
     });
     visit("sleep", sleep.is_set(), &|path| {
-        Vec::from_iter(sleep_seconds(sleep.seconds(), spec, path))
+        sleep_seconds(sleep.seconds(), spec, path)
+            .into_iter()
+            .collect::<Vec<_>>()
     });
     if !found {
         errors.push(FieldError::required(path, "must specify a handler type"));
@@ -97,7 +103,9 @@ fn handler(handler: LifecycleHandler<'_>, spec: PodSpec<'_>, path: &FieldPath) -
 }
 
 fn http_get(action: HTTPGetAction<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::required(action, HTTPGetAction::PATH, path));
+    let mut errors: Vec<_> = check::required(action, HTTPGetAction::PATH, path)
+        .into_iter()
+        .collect();
     errors.extend(check::port(action.port(), &path.child("port")));
     let schemes = ["HTTP", "HTTPS"];
     errors.extend(supported(action.scheme(), &path.child("scheme"), &schemes));

@@ -77,7 +77,9 @@ fn recursive_read_only(mount: VolumeMount<'_>, path: &FieldPath) -> ErrorList {
         return ErrorList::new();
     };
     let path = path.child("recursiveReadOnly");
-    let mut errors = Vec::from_iter(supported(mode, &path, &["Disabled", "Enabled", "IfPossible"]));
+    let mut errors: Vec<_> = supported(mode, &path, &["Disabled", "Enabled", "IfPossible"])
+        .into_iter()
+        .collect();
     if matches!(mode, "Enabled" | "IfPossible") {
         if !mount.read_only() {
             let why = "may only be specified when readOnly is true";

@@ -43,7 +43,9 @@ fn profile_type(kind: &str, field: &str, path: &FieldPath) -> Option<FieldError>
 }
 
 fn seccomp(profile: SeccompProfile<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(profile_type(profile.type_(), "seccompProfile", path));
+    let mut errors: Vec<_> = profile_type(profile.type_(), "seccompProfile", path)
+        .into_iter()
+        .collect();
     let path = path.child("localhostProfile");
     match (profile.type_(), profile.localhost_profile()) {
         ("Localhost", None) => {

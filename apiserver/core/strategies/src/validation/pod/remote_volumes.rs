@@ -265,5 +265,8 @@ pub(super) fn rbd(source: &Value, path: &FieldPath) -> ErrorList {
 
 pub(super) fn monitors(source: &Value, path: &FieldPath) -> ErrorList {
     let is_missing = v1::CephFSVolumeSource::new(source).monitors().is_empty();
-    Vec::from_iter(is_missing.then(|| FieldError::required(&path.child("monitors"), "")))
+    is_missing
+        .then(|| FieldError::required(&path.child("monitors"), ""))
+        .into_iter()
+        .collect()
 }

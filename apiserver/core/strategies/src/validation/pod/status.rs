@@ -166,8 +166,13 @@ fn addresses(addresses: &[&str], path: &FieldPath) -> ErrorList {
 fn claims(status: PodStatus<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    let known =
-        LazyCell::new(|| BTreeSet::from_iter(spec.resource_claims().iter().map(|claim| claim.name())));
+    let known = LazyCell::new(|| {
+        spec.resource_claims()
+            .iter()
+            .map(|claim| claim.name())
+            .into_iter()
+            .collect::<BTreeSet<_>>()
+    });
     for (claim, path) in items(
         status.resource_claim_statuses(),
         &path.child("resourceClaimStatuses"),
@@ -245,7 +250,9 @@ fn user(status: ContainerStatus<'_>, spec: PodSpec<'_>, path: &FieldPath) -> Err
     if spec.os().name() == "windows" {
         return vec![FieldError::forbidden(&path, "cannot be set for a windows pod")];
     }
-    let mut errors = Vec::from_iter(check::id_in_range(user.uid(), &path.child("uid")));
+    let mut errors: Vec<_> = check::id_in_range(user.uid(), &path.child("uid"))
+        .into_iter()
+        .collect();
     errors.extend(check::id_in_range(user.gid(), &path.child("gid")));
     errors.extend(check::each(
         user.supplemental_groups(),

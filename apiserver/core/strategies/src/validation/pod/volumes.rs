@@ -166,7 +166,10 @@ fn empty_dir(source: &Value, path: &FieldPath) -> ErrorList {
     let limit = v1::EmptyDirVolumeSource::new(source).size_limit();
     let negative = limit.filter(|limit| Quantity::from_value(limit).is_ok_and(|limit| limit.is_negative()));
     let why = "SizeLimit field must be a valid resource quantity";
-    Vec::from_iter(negative.map(|_| FieldError::forbidden(&path.child("sizeLimit"), why)))
+    negative
+        .map(|_| FieldError::forbidden(&path.child("sizeLimit"), why))
+        .into_iter()
+        .collect()
 }
 
 fn git_repo(source: &Value, path: &FieldPath) -> ErrorList {
@@ -195,7 +198,9 @@ fn csi(source: &Value, path: &FieldPath) -> ErrorList {
 fn image(source: &Value, path: &FieldPath) -> ErrorList {
     let source = v1::ImageVolumeSource::new(source);
     let field = v1::ImageVolumeSource::PULL_POLICY;
-    Vec::from_iter(check::one_of(source, field, path, &PULL_POLICIES))
+    check::one_of(source, field, path, &PULL_POLICIES)
+        .into_iter()
+        .collect()
 }
 
 fn host_path(source: &Value, path: &FieldPath) -> ErrorList {
@@ -237,7 +242,9 @@ fn config_map(source: &Value, path: &FieldPath) -> ErrorList {
 /// Validates the `defaultMode` of any source that has one.
 fn default_mode(source: &Value, path: &FieldPath) -> ErrorList {
     use v1::ProjectedVolumeSource as Source;
-    Vec::from_iter(check::file_mode(Source::new(source), Source::DEFAULT_MODE, path))
+    check::file_mode(Source::new(source), Source::DEFAULT_MODE, path)
+        .into_iter()
+        .collect()
 }
 
 fn key_items<'a>(list: List<'a, KeyToPath<'a>>, path: &FieldPath) -> ErrorList {
@@ -268,7 +275,9 @@ const FIELDS: [&str; 5] = [
 ];
 
 fn downward_file(file: DownwardAPIVolumeFile<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::required(file, DownwardAPIVolumeFile::PATH, path));
+    let mut errors: Vec<_> = check::required(file, DownwardAPIVolumeFile::PATH, path)
+        .into_iter()
+        .collect();
     errors.extend(check::unreserved_path(file.path(), &path.child("path")));
     let field = file.field_ref();
     let resource = file.resource_field_ref();

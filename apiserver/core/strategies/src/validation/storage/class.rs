@@ -72,7 +72,10 @@ fn topologies(terms: List<'_, TopologySelectorTerm<'_>>, path: &FieldPath) -> Er
             }
             errors.extend(check::duplicates(values, &path.child("values")));
             errors.extend(check::qualified_name(key, &path.child("key")));
-            if labels.insert(key, BTreeSet::from_iter(values)).is_some() {
+            if labels
+                .insert(key, values.into_iter().collect::<BTreeSet<_>>())
+                .is_some()
+            {
                 errors.push(FieldError::duplicate(&path.child("key"), key));
             }
         }

@@ -278,7 +278,9 @@ pub(in crate::validation) fn volume_update(new: &Value, old: &Value) -> ErrorLis
     let mut errors = ErrorList::new();
     let [mut now, before] = [new, old].map(|spec| {
         let sources = SOURCES.into_iter();
-        Value::from_iter(sources.filter_map(|field| Some((field.name(), spec.get(field)?.clone()))))
+        sources
+            .filter_map(|field| Some((field.name(), spec.get(field)?.clone())))
+            .collect::<Value>()
     });
     // The secret for expansion may be added once.
     if !old.csi().controller_expand_secret_ref().is_set() {

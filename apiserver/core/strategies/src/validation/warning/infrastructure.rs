@@ -28,17 +28,20 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
         ("", "persistentvolumeclaims") => claim(View::new(new)),
         ("", "persistentvolumes") => volume(View::new(new)),
         ("", "resourcequotas") if old.is_none() => quota(View::new(new)),
-        ("", "secrets") => Vec::from_iter(tls_secret(View::new(new))),
+        ("", "secrets") => tls_secret(View::new(new)).into_iter().collect::<Vec<_>>(),
         ("", "serviceaccounts") => {
             let key = "kubernetes.io/enforce-mountable-secrets";
             let why = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets";
             let is_known = old.is_some_and(|old| Object::new(old).metadata().annotations().contains_key(key));
-            Vec::from_iter(annotation(Object::new(new), key, why).filter(|_| !is_known))
+            annotation(Object::new(new), key, why)
+                .filter(|_| !is_known)
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         ("", "services") => network::service(View::new(new)),
         ("discovery.k8s.io", _) => network::slice(View::new(new), old.is_none()),
         ("networking.k8s.io", "ingresses") if old.is_none() => {
-            Vec::from_iter(network::ingress(View::new(new)))
+            network::ingress(View::new(new)).into_iter().collect::<Vec<_>>()
         }
         ("networking.k8s.io", "networkpolicies") => network::policy(View::new(new)),
         ("node.k8s.io", _) => {
@@ -54,10 +57,16 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
                     "spec.driver: driver names should be lowercase; {driver:?} contains uppercase characters"
                 )
             };
-            Vec::from_iter(driver.contains(char::is_uppercase).then(warning))
+            driver
+                .contains(char::is_uppercase)
+                .then(warning)
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         ("storage.k8s.io", "csidrivers") => {
-            Vec::from_iter(csi_driver(View::new(new), old.map(View::new).unwrap_or_default()))
+            csi_driver(View::new(new), old.map(View::new).unwrap_or_default())
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         ("storage.k8s.io", "csistoragecapacities") => capacity(View::new(new)),
         ("storage.k8s.io", "storageclasses") => storage_class(View::new(new)),
@@ -77,13 +86,13 @@ fn storage_class_annotation(object: Object<'_>) -> Option<String> {
 }
 
 fn claim(claim: PersistentVolumeClaim<'_>) -> Vec<String> {
-    let mut warnings = Vec::from_iter(storage_class_annotation(claim.cast()));
+    let mut warnings: Vec<_> = storage_class_annotation(claim.cast()).into_iter().collect();
     warnings.extend(fractional_storage(claim.spec(), &FieldPath::new("spec")));
     warnings
 }
 
 fn volume(volume: PersistentVolume<'_>) -> Vec<String> {
-    let mut warnings = Vec::from_iter(storage_class_annotation(volume.cast()));
+    let mut warnings: Vec<_> = storage_class_annotation(volume.cast()).into_iter().collect();
     let key = "volume.beta.kubernetes.io/mount-options";
     let why = "deprecated since v1.31; use \"mountOptions\" attribute instead";
     warnings.extend(annotation(volume.cast(), key, why));

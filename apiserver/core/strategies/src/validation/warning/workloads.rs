@@ -17,7 +17,10 @@ use crate::validation::check::items;
 /// Returns the warnings for a created or updated object.
 /// As in upstream, workloads get warnings on update only if their generation changes, and pods never do.
 pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
-    let mut warnings = Vec::from_iter(name(group, plural, new).filter(|_| old.is_none()));
+    let mut warnings: Vec<_> = name(group, plural, new)
+        .filter(|_| old.is_none())
+        .into_iter()
+        .collect();
     let Some(at) = template_path(group, plural) else {
         if plural == "pods" && old.is_none() {
             warnings.extend(pod::for_pod(PodTemplateSpec::new(new), &FieldPath::default()));

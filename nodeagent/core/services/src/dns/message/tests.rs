@@ -225,7 +225,7 @@ fn what_the_specification_leaves_open_is_answered_as_by_coredns() {
         .replace('~', "default.svc.cluster.local.")
         .lines()
     {
-        let [name, kind, expected] = Vec::from_iter(line.splitn(3, ' '))[..] else {
+        let [name, kind, expected] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             panic!("malformed line {line}");
         };
         let answer = ask(&zone, name, kind.parse().expect("a type"));

@@ -51,7 +51,11 @@ impl KernelRoutes {
             kind: RouteKind::UNREACHABLE,
             ..Route::new(range.trunc(), ROUTE_PROTOCOL)
         };
-        let changes = Vec::from_iter(cluster.iter().map(|range| Change::Route(verb, route(range))));
+        let changes: Vec<_> = cluster
+            .iter()
+            .map(|range| Change::Route(verb, route(range)))
+            .into_iter()
+            .collect();
         // This fails harmlessly if the change was already made.
         if let Err(error) = apply(changes).await {
             tracing::debug!(%error, "failed to change the route that rejects unknown pod addresses");
@@ -92,7 +96,7 @@ impl RouteTable for KernelRoutes {
         let changes = harmful_routes_removal(origin, &own_routes().await?, &links().await?);
         if !changes.is_empty() {
             tracing::warn!(
-                changes = ?Vec::from_iter(changes.iter().map(Change::to_string)),
+                changes = ?changes.iter().map(Change::to_string).into_iter().collect::<Vec<_>>(),
                 "removing routes to pods that take the cluster's own traffic"
             );
         }
@@ -176,7 +180,11 @@ pub(super) async fn set_routes(
     if changes.is_empty() {
         return Ok(rejected);
     }
-    let requests = Vec::from_iter(changes.iter().map(|(change, _)| change.clone()));
+    let requests: Vec<_> = changes
+        .iter()
+        .map(|(change, _)| change.clone())
+        .into_iter()
+        .collect();
     let results = apply_each(requests).await?;
     if results.iter().all(Result::is_ok) {
         return Ok(rejected);

@@ -379,7 +379,7 @@ async fn account_tokens(
     if found.is_empty() {
         return Ok(None);
     }
-    let text = format!("{{{}}}", Vec::from_iter(found.into_values()).join(","));
+    let text = format!("{{{}}}", found.into_values().collect::<Vec<_>>().join(","));
     Ok(Some(text))
 }
 
