@@ -12,7 +12,8 @@ use std::process::Command;
 pub(crate) const IMAGE: &str = "TRIREME_IMAGE";
 /// The words before the arguments of [`crate::helper::run`].
 pub(crate) const HELPER: [&str; 2] = ["enclosure", "container"];
-const BORROWED: &str = "/usr/local/libexec/trireme";
+/// The image's own program.
+const PROGRAM: &str = "trireme";
 const OWN_KUBECTL: &str = "/usr/local/bin/kubectl";
 /// As it waits for its command, the shell also reaps orphans.
 const INIT: &str = "\"$0\" \"$@\"; exit";
@@ -32,7 +33,7 @@ pub fn is_running(sandbox: &Sandbox) -> anyhow::Result<bool> {
 ///
 /// # Errors
 /// When the engine fails.
-pub fn remove(sandbox: &Sandbox) -> anyhow::Result<()> {
+pub(crate) fn remove(sandbox: &Sandbox) -> anyhow::Result<()> {
     let _none_is_left = close(sandbox);
     engine(sandbox)?
         .run(&["volume", "rm", "--force", &name(sandbox)])
@@ -78,16 +79,12 @@ pub(crate) fn start(sandbox: &mut Sandbox, image: &str) -> anyhow::Result<()> {
     if let Some(kubectl) = own_kubectl().filter(|_| !record.shared.is_empty()) {
         options.push(format!("--volume={}:{OWN_KUBECTL}:ro", kubectl.display()));
     }
-    if record.borrows_helper {
-        let program = std::env::current_exe()?;
-        options.push(format!("--volume={}:{BORROWED}:ro", program.display()));
-    }
     let port = port.to_string();
     let mut arguments = vec!["run", "--detach", "--privileged", "--cgroupns=private"];
     // The shell ignores SIGTERM, and Podman would wait for it.
     arguments.extend(["--entrypoint=sh", "--stop-signal=SIGKILL"]);
     arguments.extend(options.iter().map(String::as_str));
-    arguments.extend(["--", image, "-c", INIT, helper(sandbox)]);
+    arguments.extend(["--", image, "-c", INIT, PROGRAM]);
     arguments.extend(HELPER.into_iter().chain(["serve", &port]));
     engine.run(&arguments).map(drop)
 }
@@ -97,11 +94,20 @@ pub(crate) fn close(sandbox: &Sandbox) -> anyhow::Result<()> {
     engine(sandbox)?.run(&["rm", "--force", &name(sandbox)]).map(drop)
 }
 
+/// Returns the command line with which a user can do what [`close`] does.
+pub(crate) fn removal_command(sandbox: &Sandbox) -> anyhow::Result<String> {
+    Ok(format!(
+        "{} rm --force {}",
+        engine(sandbox)?.program(),
+        name(sandbox)
+    ))
+}
+
 /// Returns the command that runs the helper in the container. `options` are those of the engine's `exec`.
 pub(crate) fn exec(sandbox: &Sandbox, options: &[&str], arguments: &[&str]) -> anyhow::Result<Command> {
     let mut command = Command::new(engine(sandbox)?.program());
     command.args(["exec", "--workdir=/"]).args(options);
-    command.args([&name(sandbox), helper(sandbox)]);
+    command.args([&name(sandbox), PROGRAM]);
     command.args(HELPER).args(arguments);
     Ok(command)
 }
@@ -135,14 +141,6 @@ fn own_image(engine: Engine, version: &str) -> String {
 /// The name of the container and of its volume.
 fn name(sandbox: &Sandbox) -> String {
     format!("trireme-{}-{:08x}", sandbox.name, sandbox.record.id)
-}
-
-fn helper(sandbox: &Sandbox) -> &'static str {
-    if sandbox.record.borrows_helper {
-        BORROWED
-    } else {
-        "trireme"
-    }
 }
 
 /// Whether this command runs in a cluster's container that has only the image's kubectl.

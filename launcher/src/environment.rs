@@ -21,7 +21,7 @@ pub(crate) const LOCATIONS: [&str; 4] = ["KUBECONFIG", "HOME", "SUDO_HOME", "XDG
 pub(crate) type Variables = BTreeMap<OsString, OsString>;
 
 /// Returns the variables of a command in the container. `sudo_home` is the home of the user who invoked sudo.
-pub fn variables(sandbox: &Sandbox, sudo_home: Option<&Path>) -> BTreeMap<OsString, OsString> {
+pub(crate) fn variables(sandbox: &Sandbox, sudo_home: Option<&Path>) -> BTreeMap<OsString, OsString> {
     let record = &sandbox.record;
     let is_foreign = |name: &OsString| {
         OF_THIS_MACHINE.iter().any(|own| name == own)

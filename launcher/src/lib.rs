@@ -21,9 +21,8 @@ mod sharing;
 pub mod standalone;
 mod wire;
 
-pub use container::{hides_own_kubectl, is_running, remove as remove_container};
+pub use container::{hides_own_kubectl, is_running};
 pub use engine::Engine;
-pub use environment::variables;
 pub use forwarder::{expose, reaches};
 pub use needs::Needs;
 pub use record::{
@@ -32,5 +31,4 @@ pub use record::{
 };
 pub use relay::{API, relay};
 pub use session::{Session, Streams};
-pub use sharing::admit;
 pub use wire::Contents;

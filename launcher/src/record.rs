@@ -23,7 +23,7 @@ pub const STATE: &str = "state";
 pub const STATE_INSIDE: &str = "/var/lib/trireme";
 /// Has a directory for each command that runs in a container. It is relative to the container's root.
 pub(crate) const JOBS: &str = "run/trireme-client";
-/// The directory of the two sockets that lead into a user namespace, or into a container of release 0.3.0.
+/// The directory of the two sockets that lead into a user namespace.
 pub const SOCKETS: &str = "sockets";
 pub const SUPERVISOR: &str = "keeper";
 pub const HOLDER: &str = "holder";
@@ -66,9 +66,6 @@ pub struct Record {
     /// The ids that the user and their group have in those directories, as the container sees them.
     #[serde(default)]
     pub(crate) owner: Option<(u32, u32)>,
-    /// The image is of release 0.3.0, so the container runs the client's program as its helper.
-    #[serde(default)]
-    pub(crate) borrows_helper: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -135,7 +132,6 @@ impl Sandbox {
                 image: None,
                 shared: Vec::new(),
                 owner: None,
-                borrows_helper: false,
             },
         };
         private_directory(&sandbox.directory)?;

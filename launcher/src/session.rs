@@ -69,10 +69,6 @@ impl Session {
             paths,
             report: None,
         };
-        // Release 0.3.0 would run the command.
-        if self.sandbox.record.borrows_helper {
-            return Ok(needs);
-        }
         let (job, _) = self.prepare(arguments, &needs)?;
         let Some(mut told) = self.attendant.call::<Option<Needs>>(&Request::Ask(job))? else {
             return Ok(needs);
@@ -263,22 +259,23 @@ fn open(
 ) -> anyhow::Result<Attendant> {
     let name = sandbox.name.clone();
     if container::is_running(sandbox)? {
-        return Attendant::start(sandbox)
-            .with_context(|| format!("failed to enter the container of cluster `{name}`"));
+        let removal = container::removal_command(sandbox)?;
+        return Attendant::start(sandbox).with_context(|| {
+            format!(
+                "failed to enter the container of cluster `{name}` (`{removal}` ends it, and keeps its data)"
+            )
+        });
     }
     let image = container::choose_image(sandbox, version)?;
     sharing::plan(sandbox, &image, needs, sudo_home)?;
-    let can_lend = !sandbox.record.shared.is_empty();
-    let mut start = |borrows_helper| {
-        sandbox.record.borrows_helper = borrows_helper;
-        container::start(sandbox, &image).map(|()| Attendant::start(sandbox))
-    };
-    let mut attempt = || match start(false)? {
-        // The image of release 0.3.0 has no helper.
-        Err(error) if can_lend => start(true)?.map_err(|_| error),
-        started => started.with_context(|| format!("the image {image} must be of this release")),
-    };
-    let opened = attempt();
+    let opened = container::start(sandbox, &image).and_then(|()| {
+        Attendant::start(sandbox).with_context(|| {
+            format!(
+                "the image {image} must be of this release ({} names another one)",
+                container::IMAGE
+            )
+        })
+    });
     if opened.is_err() {
         let _none_is_left = container::close(sandbox);
     }

@@ -18,7 +18,7 @@ const NEEDED: [&str; 3] = [STATE_INSIDE, "/var/log", "/opt/cni"];
 ///
 /// # Errors
 /// When it can't, or the directory for reports can't be created.
-pub fn admit(sandbox: &Sandbox, needs: &Needs, sudo_home: Option<&Path>) -> anyhow::Result<()> {
+pub(crate) fn admit(sandbox: &Sandbox, needs: &Needs, sudo_home: Option<&Path>) -> anyhow::Result<()> {
     let (name, shared) = (&sandbox.name, &sandbox.record.shared);
     ensure!(
         !needs.is("upgrade"),

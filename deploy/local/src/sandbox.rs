@@ -127,7 +127,8 @@ async fn visit(
     streams: Streams<'_>,
 ) -> anyhow::Result<u8> {
     let needs = &invocation.needs;
-    if Sandbox::find(name)?.map_or(new != Some(Kind::Namespaces), |found| is_launched(&found)) {
+    let kind = Sandbox::find(name)?.map(|found| found.record.kind).or(new);
+    if kind != Some(Kind::Namespaces) {
         let mut session = trireme_launcher::Session::begin(name, new, needs, version::get(), sudo::home())?;
         let mut interrupts = Interrupts::catch()?;
         let next_signal = async || interrupts.next().await.as_raw_value();
@@ -142,18 +143,16 @@ async fn visit(
     session.end(invocation.deletes()).await.and(code)
 }
 
-/// Whether the launcher reaches the sandbox, and no supervisor.
-fn is_launched(sandbox: &Sandbox) -> bool {
-    sandbox.record.kind != Kind::Namespaces && !wire::is_supervised(sandbox)
-}
-
 pub(crate) fn is_open(sandbox: &Sandbox) -> anyhow::Result<bool> {
-    Ok(wire::is_supervised(sandbox) || (is_launched(sandbox) && trireme_launcher::is_running(sandbox)?))
+    match sandbox.record.kind {
+        Kind::Namespaces => Ok(wire::is_supervised(sandbox)),
+        Kind::Container(_) => trireme_launcher::is_running(sandbox),
+    }
 }
 
 /// Whether an address of the cluster's network accepts a connection. The launcher has a timeout of its own.
 pub(crate) async fn reaches(sandbox: &Sandbox, target: SocketAddrV4, timeout: Duration) -> bool {
-    if is_launched(sandbox) {
+    if let Kind::Container(_) = sandbox.record.kind {
         return trireme_launcher::reaches(sandbox, target);
     }
     let dialled = tokio::time::timeout(timeout, supervisor::dial(sandbox, target)).await;
@@ -162,7 +161,7 @@ pub(crate) async fn reaches(sandbox: &Sandbox, target: SocketAddrV4, timeout: Du
 
 /// Returns an address of this machine that leads to `target` until the cluster stops.
 pub(crate) async fn expose(sandbox: &Sandbox, target: SocketAddrV4) -> anyhow::Result<SocketAddrV4> {
-    if is_launched(sandbox) {
+    if let Kind::Container(_) = sandbox.record.kind {
         return trireme_launcher::expose(sandbox, target);
     }
     let (port, _) = wire::call(sandbox, SUPERVISOR, &wire::ToSupervisor::Expose(target)).await?;

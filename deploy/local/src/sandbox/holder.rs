@@ -98,11 +98,7 @@ async fn run(job: Job, streams: Vec<OwnedFd>, caller: &mut UnixStream) -> anyhow
 fn start(job: Job, streams: Vec<OwnedFd>) -> anyhow::Result<Child> {
     let [input, output, errors] =
         <[OwnedFd; 3]>::try_from(streams).map_err(|_| anyhow!("the command has no streams"))?;
-    let program = match job.program {
-        Some(program) => program.into(),
-        None => std::env::current_exe()?,
-    };
-    let mut command = Command::new(&program);
+    let mut command = Command::new(&job.program);
     command.args(job.arguments).env_clear();
     command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.envs(job.environment);
@@ -111,5 +107,5 @@ fn start(job: Job, streams: Vec<OwnedFd>) -> anyhow::Result<Child> {
         .current_dir(directory.unwrap_or(Path::new("/")))
         .process_group(0);
     let started = command.stdin(input).stdout(output).stderr(errors).spawn();
-    started.with_context(|| format!("failed to start {}", program.display()))
+    started.with_context(|| format!("failed to start {}", job.program.display()))
 }

@@ -1,5 +1,5 @@
-//! A command's stay in a sandbox with a supervisor: opens it, runs the command there, and closes it if
-//! nothing needs it.
+//! A command's stay in a user's own namespaces: opens them, runs the command there, and closes them if
+//! nothing needs them.
 
 use super::wire::{self, Greeting, Job, ToHolder, ToSupervisor};
 use super::{mounts, namespaces, supervisor};
@@ -11,7 +11,7 @@ use std::os::fd::AsFd as _;
 use std::process::{Command, Stdio};
 use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
-use trireme_host::{files, sudo};
+use trireme_host::files;
 use trireme_launcher::{Contents, HOLDER, INSIDE, Kind, Needs, SUPERVISOR, Sandbox, Streams, take_turn};
 
 pub struct Session {
@@ -59,13 +59,7 @@ impl Session {
     }
 
     fn job(&self, arguments: Vec<OsString>) -> anyhow::Result<Job> {
-        let (program, mut environment) = match self.sandbox.record.kind {
-            Kind::Namespaces => (Some(std::env::current_exe()?.into()), namespaces::environment()),
-            Kind::Container(_) => {
-                let variables = trireme_launcher::variables(&self.sandbox, sudo::home().as_deref());
-                (None, Vec::from_iter(variables))
-            }
-        };
+        let mut environment = namespaces::environment();
         // containerd would keep files there, but a logout removes this directory.
         environment.retain(|(name, _)| name != "XDG_RUNTIME_DIR");
         environment.extend([
@@ -77,7 +71,7 @@ impl Session {
             ("container".into(), "trireme".into()),
         ]);
         Ok(Job {
-            program,
+            program: std::env::current_exe()?.into(),
             arguments,
             environment,
             directory: std::env::current_dir().unwrap_or_default().into(),
@@ -100,20 +94,14 @@ impl Session {
         }
         wire::call::<()>(sandbox, SUPERVISOR, &ToSupervisor::Close).await?;
         if !contents.has_files {
-            if sandbox.record.kind != Kind::Namespaces {
-                trireme_launcher::remove_container(sandbox)?;
-            }
             sandbox.forget()?;
         }
         Ok(())
     }
 }
 
-/// Starts the supervisor of namespaces, unless it runs.
+/// Starts the supervisor, unless it runs.
 fn open(sandbox: &Sandbox, needs: &Needs) -> anyhow::Result<()> {
-    if sandbox.record.kind != Kind::Namespaces {
-        return trireme_launcher::admit(sandbox, needs, sudo::home().as_deref());
-    }
     needs.files()?.iter().try_for_each(|file| mounts::admit(file))?;
     if wire::is_supervised(sandbox) {
         return Ok(());

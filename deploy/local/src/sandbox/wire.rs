@@ -52,8 +52,7 @@ pub enum ToSupervisor {
 /// A run of `trireme`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Job {
-    /// `None` means the holder's program.
-    pub program: Option<OsString>,
+    pub program: OsString,
     pub arguments: Vec<OsString>,
     pub environment: Vec<(OsString, OsString)>,
     pub directory: OsString,
@@ -65,7 +64,7 @@ pub struct Greeting {
     pub warnings: Vec<String>,
 }
 
-/// Whether the sandbox has a supervisor. A container has one only if release 0.3.0 has started it.
+/// Whether the sandbox has a supervisor that runs.
 pub fn is_supervised(sandbox: &Sandbox) -> bool {
     with_socket(sandbox, SUPERVISOR, std::os::unix::net::UnixStream::connect).is_ok()
 }
@@ -160,6 +159,6 @@ pub async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Re
     let mut body = vec![0; usize::try_from(length)?];
     stream.read_exact(&mut body).await?;
     let message = serde_json::from_slice(&body)
-        .context("failed to read a message; the image may be of another release")?;
+        .context("failed to read a message; another release may have started the cluster")?;
     Ok((message, files))
 }
