@@ -12,15 +12,15 @@ pub const KUBERNETES: &str = "1.36";
 const MIN_MEBIBYTES: u32 = 512;
 const MAX_CPUS: u32 = 1_000_000;
 
-/// minikube's limits for a node. Earlier releases have ignored any value, so none is an error.
+/// minikube's limits for a node.
 #[derive(Debug, Args)]
 pub struct Limits {
     /// Number of CPUs of each node of a new cluster, or `max` [default: all]
-    #[arg(long, value_name = "N")]
-    pub cpus: Option<String>,
+    #[arg(long, value_name = "N", value_parser = |text: &str| Limit::parse(text, cpus))]
+    cpus: Option<Limit>,
     /// Memory of each node of a new cluster, such as 4096 (mebibytes), 4g or `max` [default: all]
-    #[arg(long, value_name = "SIZE")]
-    pub memory: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| Limit::parse(text, mebibytes))]
+    memory: Option<Limit>,
     #[arg(long, hide = true)]
     pub disk_size: Option<String>,
 }
@@ -33,46 +33,39 @@ impl Limits {
             eprintln!("--disk-size has no effect: nodes share this machine's disk");
         }
         Size {
-            cpus: limit("--cpus", self.cpus.as_deref(), cpus, known.map(|size| size.cpus)),
-            memory_mib: limit(
-                "--memory",
-                self.memory.as_deref(),
-                mebibytes,
-                known.map(|size| size.memory_mib),
-            ),
+            cpus: choose("--cpus", self.cpus, known.map(|size| Limit(size.cpus))),
+            memory_mib: choose("--memory", self.memory, known.map(|size| Limit(size.memory_mib))),
         }
     }
 }
 
-/// Why a limit has no effect.
+/// A number of CPUs or mebibytes. `None` stands for all that this machine has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Limit(Option<u32>);
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum LimitError {
     #[error("expected a whole number from 1 on, `max` or `no-limit`")]
     Cpus,
     #[error("expected a size from 512mb on, such as 4096 or 4g, `max` or `no-limit`")]
     Memory,
-    #[error("the size of nodes is chosen when their cluster is created")]
-    ClusterExists,
 }
 
-fn limit(
-    flag: &str,
-    text: Option<&str>,
-    parse: fn(&str) -> Result<u32, LimitError>,
-    known: Option<Option<u32>>,
-) -> Option<u32> {
-    let asked = match text {
-        None => return known.flatten(),
-        Some("max" | "no-limit") => Ok(None),
-        Some(text) => parse(text).map(Some),
-    };
-    let reason = match asked {
-        Ok(asked) if known.is_none_or(|known| known == asked) => return asked,
-        Ok(_) => LimitError::ClusterExists,
-        Err(reason) => reason,
-    };
-    eprintln!("{flag} has no effect: {reason}");
-    known.flatten()
+impl Limit {
+    fn parse(text: &str, amount: fn(&str) -> Result<u32, LimitError>) -> Result<Self, LimitError> {
+        match text {
+            "max" | "no-limit" => Ok(Self(None)),
+            _ => Ok(Self(Some(amount(text)?))),
+        }
+    }
+}
+
+/// As in minikube, an existing cluster keeps its limit, and still starts if another one is given.
+fn choose(flag: &str, given: Option<Limit>, known: Option<Limit>) -> Option<u32> {
+    if given.zip(known).is_some_and(|(given, known)| given != known) {
+        eprintln!("{flag} has no effect: the size of nodes is chosen when their cluster is created");
+    }
+    known.or(given)?.0
 }
 
 fn cpus(text: &str) -> Result<u32, LimitError> {
@@ -205,7 +198,7 @@ pub fn container_runtime(text: &str) -> Result<String, UnsupportedRuntime> {
 #[cfg(test)]
 mod tests {
     use super::{Driver, Limits, Network, Size, cni, kubernetes_version, mebibytes};
-    use clap::ValueEnum as _;
+    use clap::{Args as _, FromArgMatches as _, ValueEnum as _};
     use std::path::PathBuf;
 
     #[test]
@@ -230,23 +223,28 @@ mod tests {
         }
     }
 
+    fn limits(cpus: &str, memory: &str) -> Result<Limits, clap::Error> {
+        let command = Limits::augment_args(clap::Command::new("up"));
+        Limits::from_arg_matches(&command.try_get_matches_from(["up", "--cpus", cpus, "--memory", memory])?)
+    }
+
     #[test]
-    fn only_good_limits_size_only_a_new_cluster() {
-        let size = |cpus: &str, memory: &str, known| {
-            let limits = Limits {
-                cpus: Some(cpus.to_owned()),
-                memory: Some(memory.to_owned()),
-                disk_size: None,
-            };
-            limits.size(known)
-        };
+    fn a_limit_that_is_no_amount_is_refused() {
+        for (cpus, memory, flag) in [("0", "1g", "--cpus"), ("2", "plenty", "--memory")] {
+            let error = limits(cpus, memory).unwrap_err().to_string();
+            assert!(error.contains(flag), "{error}");
+        }
+    }
+
+    #[test]
+    fn limits_size_only_a_new_cluster() {
+        let size = |cpus: &str, memory: &str, known| limits(cpus, memory).unwrap().size(known);
         let small = Size {
             cpus: Some(2),
             memory_mib: Some(1024),
         };
         assert_eq!(size("2", "1g", None), small);
         assert_eq!(size("max", "no-limit", None), Size::default());
-        assert_eq!(size("0", "plenty", None), Size::default());
         assert_eq!(size("4", "max", Some(small)), small);
         assert_eq!(size("2", "1g", Some(Size::default())), Size::default());
     }
