@@ -30,9 +30,11 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
                 .load_image(&bytes::Bytes::from(archive))
                 .map_err(|error| cluster.note_if_down(error))?
         }
-        Which::Any(_) => {
-            single_threaded()?.block_on(async { images::load(&access::open(target)?, &archive).await })?
-        }
+        Which::Any(_) => single_threaded()?.block_on(async {
+            let access = access::open(target)?;
+            let nodes = access.real_nodes().await?;
+            images::load(&access, &nodes, &archive, |node| println!("{node}: loaded")).await
+        })?,
     };
     for warning in warnings(&names) {
         eprintln!("warning: {warning}");
@@ -50,10 +52,11 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
 pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
     let (images, count) = match target.cluster() {
         Which::Local(profile) => list_local(&Cluster::open_started(&profile)?)?,
-        Which::Any(_) => {
-            let found = single_threaded()?.block_on(async { images::list(&access::open(target)?).await })?;
-            (found.images, found.nodes)
-        }
+        Which::Any(_) => single_threaded()?.block_on(async {
+            let access = access::open(target)?;
+            let nodes = access.real_nodes().await?;
+            anyhow::Ok((images::list(&access, &nodes).await.images, nodes.len()))
+        })?,
     };
     if output == Output::Json {
         let entries = images
@@ -109,9 +112,10 @@ pub fn remove(target: &Target, given: &[String]) -> anyhow::Result<()> {
     let choose = |known: &BTreeSet<&str>| given.iter().map(|given| removable(given, known)).collect();
     let names = match target.cluster() {
         Which::Local(profile) => cluster::remove_images(&profile, choose)?,
-        Which::Any(_) => {
-            single_threaded()?.block_on(async { images::remove(&access::open(target)?, choose).await })?
-        }
+        Which::Any(_) => single_threaded()?.block_on(async {
+            let access = access::open(target)?;
+            images::remove(&access, &access.real_nodes().await?, choose).await
+        })?,
     };
     names.iter().for_each(|name| println!("{name} is removed"));
     Ok(())

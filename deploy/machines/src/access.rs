@@ -125,7 +125,7 @@ impl Access {
     }
 
     /// Lists the nodes that aren't simulated.
-    pub(crate) async fn real_nodes(&self) -> anyhow::Result<Vec<Node>> {
+    pub async fn real_nodes(&self) -> anyhow::Result<Vec<Node>> {
         let nodes: Api<Node> = Api::all(self.client.clone());
         let real = real_nodes();
         Ok(api::with_retries(|| nodes.list(&real)).await?.items)

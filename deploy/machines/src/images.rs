@@ -12,6 +12,7 @@ use crate::access::Access;
 use agent::{Agent, is_foreign, is_rejection};
 use anyhow::{bail, ensure};
 use catalog::Catalog;
+use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,21 +20,25 @@ use std::path::{Path, PathBuf};
 use trireme_host::files;
 use trireme_host::output::explain;
 
-/// Sends an image archive to every reachable node. Returns the image names.
+/// Sends an image archive to those of `nodes` that are reachable, and calls `on_loaded` with the name of each
+/// that takes it. Returns the image names.
 ///
 /// # Errors
 /// Fails if a runtime rejects the archive, or neither a node nor this machine keeps it.
 /// All nodes are tried first. Those of another architecture are skipped, if any node takes it.
-pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
-    let nodes = access.real_nodes().await?;
+pub async fn load(
+    access: &Access,
+    nodes: &[Node],
+    archive: &[u8],
+    on_loaded: impl Fn(&str),
+) -> anyhow::Result<Vec<String>> {
     let file = file_name(archive);
     let now = access.env.clock.now().as_second();
     // The record comes first. Otherwise a server would delete the archive if an earlier load of
     // it is outdated.
     Catalog::change(&access.client, |catalog| catalog.load(&file, now)).await?;
-    let kept = access
-        .own_server()?
-        .map(|server| keep(&server.data, archive))
+    let kept = own_server_data(access)?
+        .map(|data| keep(&data, archive))
         .transpose()?;
     let mut names = None;
     let mut reached = Vec::new();
@@ -43,17 +48,17 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
     for node in nodes {
         let name = node.name_any();
         let sending = async {
-            let agent = Agent::new(access, &node)?;
+            let agent = Agent::new(access, node)?;
             anyhow::Ok((agent.send(archive).await?, agent))
         };
         match sending.await {
             Ok((loaded, agent)) => {
-                println!("{name}: loaded");
+                on_loaded(&name);
                 names = Some(loaded);
                 reached.push(agent);
             }
             Err(error) if is_foreign(&error) => {
-                let architecture = Agent::new(access, &node)?.architecture;
+                let architecture = Agent::new(access, node)?.architecture;
                 println!("{name}: skipped: the archive has no image for {architecture}");
                 unsuited.insert(architecture);
             }
@@ -105,17 +110,14 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
 pub struct Inventory {
     /// The nodes that have an image, by its name and ID.
     pub images: BTreeMap<(String, String), Vec<String>>,
-    /// The number of all nodes.
-    pub nodes: usize,
     agents: Vec<Agent>,
 }
 
-/// Asks all nodes for their images, and warns of those that don't tell.
-pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
-    let nodes = access.real_nodes().await?;
+/// Asks `nodes` for their images, and warns of those that don't tell.
+pub async fn list(access: &Access, nodes: &[Node]) -> Inventory {
     let mut images = BTreeMap::<_, Vec<String>>::new();
     let mut agents = Vec::new();
-    for node in &nodes {
+    for node in nodes {
         let asking = async {
             let agent = Agent::new(access, node)?;
             anyhow::Ok((agent.names().await?, agent))
@@ -134,20 +136,17 @@ pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
             ),
         }
     }
-    Ok(Inventory {
-        images,
-        nodes: nodes.len(),
-        agents,
-    })
+    Inventory { images, agents }
 }
 
 /// Removes images from all nodes, and returns their names. `choose` picks them from the names that the
 /// cluster has. A node that is down loses those that were loaded when it returns.
 pub async fn remove(
     access: &Access,
+    nodes: &[Node],
     choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,
 ) -> anyhow::Result<BTreeSet<String>> {
-    let inventory = list(access).await?;
+    let inventory = list(access, nodes).await;
     let catalog = Catalog::read(&access.client).await?;
     let mut known = catalog.names();
     known.extend(inventory.images.keys().map(|(name, _)| name.as_str()));
@@ -173,6 +172,65 @@ pub async fn remove(
         );
     }
     Ok(names)
+}
+
+/// Brings `node` to the record now, and not at a server's next round. The archives come from this machine's
+/// server or from other `nodes`. One that none of them has is left to the servers.
+///
+/// # Errors
+/// Fails if the record can't be read, or the node doesn't answer or rejects an archive.
+pub async fn catch_up(access: &Access, node: &Node, nodes: &[Node]) -> anyhow::Result<()> {
+    let catalog = Catalog::read(&access.client).await?;
+    if catalog.is_empty() {
+        return Ok(());
+    }
+    let agent = Agent::new(access, node)?;
+    let wanted = catalog.for_architecture(&agent.architecture);
+    let mut is_complete = true;
+    for archive in wanted.to_send(&agent.archives().await?) {
+        match find(access, nodes, archive).await? {
+            Some(content) => drop(agent.send(&content).await?),
+            None => is_complete = false,
+        }
+    }
+    // Until its successor is there, an outdated image is better than none.
+    if is_complete {
+        agent.prune(&catalog).await?;
+    }
+    Ok(())
+}
+
+async fn find(access: &Access, nodes: &[Node], archive: &str) -> anyhow::Result<Option<Vec<u8>>> {
+    // The name comes from the record, so only a file with that digest is taken for the archive.
+    if let Some(data) = own_server_data(access)?
+        && let Some(file) = files::entries(&kept(&data))?
+            .iter()
+            .find(|file| file.ends_with(archive))
+        && let Ok(content) = std::fs::read(file)
+        && file_name(&content) == archive
+    {
+        return Ok(Some(content));
+    }
+    for node in nodes {
+        let fetching = async {
+            let agent = Agent::new(access, node)?;
+            // This request has a short timeout, unlike the download.
+            ensure!(agent.archives().await?.iter().any(|held| held == archive));
+            agent.download(archive).await
+        };
+        if let Ok(content) = fetching.await {
+            return Ok(Some(content));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the data directory of the server whose keys are used, if its paths hold for this process.
+/// They don't for the host of a local cluster whose servers have their own mounts.
+fn own_server_data(access: &Access) -> anyhow::Result<Option<PathBuf>> {
+    let found = access.own_server()?.zip(access.keys.as_deref());
+    let here = found.filter(|(server, keys)| files::is_same_file(&server.keys.pki, keys));
+    Ok(here.map(|(server, _)| server.data))
 }
 
 /// Explains a failed request to an agent. The client's own message would blame an API server.
