@@ -11,7 +11,6 @@ pub mod disk;
 pub mod fault;
 pub mod forwarder;
 mod halt;
-mod images;
 mod launch;
 mod outage;
 pub mod pause;
@@ -24,7 +23,6 @@ mod snapshots;
 mod store_move;
 
 pub use crate::profile::CONTROL_PLANE;
-pub use images::remove_images;
 pub use removal::remove_node;
 pub use single_node::{start_node, stop_node};
 pub(crate) use store_move::move_store;
@@ -39,9 +37,11 @@ use crate::cluster::launch::BALANCER;
 use crate::cluster::outage::Outage;
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
-use crate::{context, machine, network, preflight, simulated};
+use crate::{context, machine, migrations, network, preflight, simulated};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::ValueEnum as _;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use kuberules::built_in::Disabled;
 use launch::Selection;
 use std::net::Ipv4Addr;
@@ -56,6 +56,7 @@ use trireme_host::process::{Identity, Processes};
 use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
+use trireme_machines::images;
 use trireme_machines::setup::wait_for_serving_certificate;
 
 /// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as
@@ -113,7 +114,10 @@ impl Cluster {
     /// Locks and opens a cluster, for a command that changes it.
     pub fn lock(name: &str) -> anyhow::Result<(profile::Guard, Self)> {
         require_root(name)?;
-        Ok((profile::lock_existing(name)?, Self::open(name)?))
+        let guard = profile::lock_existing(name)?;
+        let cluster = Self::open(name)?;
+        migrations::refuse_outdated_processes(&cluster.profile)?;
+        Ok((guard, cluster))
     }
 
     /// Sets the binary from which the cluster's processes are started.
@@ -184,6 +188,13 @@ impl Cluster {
         Access::by_keys(&profile.pki(), profile.api_address(), profile.control_address())
     }
 
+    /// Lists the Nodes of this cluster's own machines. A restored copy also has those of its original.
+    pub(crate) async fn own_nodes(&self, access: &Access) -> anyhow::Result<Vec<Node>> {
+        let mut nodes = access.real_nodes().await?;
+        nodes.retain(|node| self.profile.with_runtime().any(|own| own.name == node.name_any()));
+        Ok(nodes)
+    }
+
     /// Name and address of every process of the cluster.
     pub fn components(&self) -> Vec<(String, Ipv4Addr)> {
         let profile = &self.profile;
@@ -240,6 +251,11 @@ impl Cluster {
         let outage = Outage::observe(self);
         self.launch_machines(steps, &outage, selection).await?;
         trireme_client::leaders::wait(&self.client()?, START_TIMEOUT).await?;
+        if migrations::has_unrecorded_images(&self.profile)? {
+            steps
+                .step("recording the loaded images", migrations::record_images(self))
+                .await?;
+        }
         self.launch_simulators(steps).await?;
         outage.wait_for_pods(steps, &self.client()?).await;
         let ready = format!("cluster `{}` is ready", self.profile.name);
@@ -372,7 +388,25 @@ impl Cluster {
         .map_err(|error| self.failed_wait(&format!("node {}", node.name), &error, &[node]))?;
         let ca_file = self.profile.pki().join("ca.crt");
         wait_for_serving_certificate(&self.profile.agent_data(node), &ca_file).await;
+        if outage.lacked_agent(node)
+            && let Err(error) = self.supply_images(node).await
+        {
+            eprintln!(
+                "warning: failed to send the loaded images to node {}: {}",
+                node.name,
+                explain(&error)
+            );
+        }
         Ok(())
+    }
+
+    /// Sends a node the images that were loaded without it. The servers would do so only some seconds later,
+    /// and the user's next command may already need them.
+    async fn supply_images(&self, machine: &Machine) -> anyhow::Result<()> {
+        let access = self.access()?;
+        let nodes = self.own_nodes(&access).await?;
+        let node = nodes.iter().find(|node| node.name_any() == machine.name);
+        images::catch_up(&access, node.context("its Node is gone")?, &nodes).await
     }
 
     fn must_run(&self, name: &str) -> anyhow::Result<()> {
@@ -437,7 +471,10 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
     let known = Profile::load(name)?;
     let is_new = known.is_none();
     let profile = match known {
-        Some(profile) => profile,
+        Some(profile) => {
+            migrations::refuse_outdated_processes(&profile)?;
+            profile
+        }
         None => {
             // Only the machines of a topology can be restored.
             let of_copy = options.restore.is_some().then_some(Topology::AllInOne);

@@ -1,6 +1,6 @@
 //! `trireme node list` and `profile list`.
 //!
-//! When the output goes to a program, the lines have no header and keep the columns of the first release.
+//! When the output goes to a program, the lines have no header and fewer columns. Scripts rely on these.
 
 use crate::cli::Shown;
 use crate::cluster::Cluster;

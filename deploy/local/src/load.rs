@@ -1,41 +1,59 @@
 //! `trireme image load`, `list` and `rm`, for local clusters and others.
 
-use crate::access;
-use crate::cluster::{self, Cluster};
-use crate::image::{self, full_name};
-use crate::sandbox;
-use anyhow::{Context as _, ensure};
+use crate::cluster::Cluster;
+use crate::{access, migrations, profile, sandbox};
+use anyhow::ensure;
+use k8s_openapi::api::core::v1::Node;
+use nodeagent_containerd::full_name;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use trireme_host::output::{is_for_person, print_json, table};
 use trireme_host::runtime::single_threaded;
+use trireme_machines::access::Access;
 use trireme_machines::cli::{Cluster as Which, Output, Target};
 use trireme_machines::images;
 
 /// The images that an agent imports at every start.
 const BUILT_IN: [&str; 2] = ["localhost/trireme/pause:", "docker.io/trireme/hello:"];
 
-/// The nodes that have an image, by its name and its digest or ID.
-type Holders = BTreeMap<(String, String), Vec<String>>;
+/// Connects to the cluster, and lists the nodes that can have images.
+async fn connect(target: &Target) -> anyhow::Result<(Access, Vec<Node>)> {
+    let Which::Local(name) = target.cluster() else {
+        let access = access::open(target)?;
+        let nodes = access.real_nodes().await?;
+        return Ok((access, nodes));
+    };
+    let cluster = Cluster::open(&name)?;
+    let access = cluster.access()?;
+    let nodes = cluster
+        .own_nodes(&access)
+        .await
+        .map_err(|error| cluster.note_if_down(error))?;
+    if migrations::has_unrecorded_images(&cluster.profile)? {
+        let _guard = profile::lock_existing(&name)?;
+        migrations::record_images(&cluster).await?;
+    }
+    Ok((access, nodes))
+}
 
 /// Loads an image archive into all nodes and prints the names of its images.
 pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
-    let names = match target.cluster() {
-        Which::Local(profile) if sandbox::exists(&profile) => {
-            return sandbox::load_image(&profile, &archive);
+    let which = target.cluster();
+    if let Which::Local(name) = &which
+        && sandbox::exists(name)
+    {
+        return sandbox::load_image(name, &archive);
+    }
+    // An upload to another machine takes long enough to deserve a line.
+    let on_loaded = |node: &str| {
+        if let Which::Any(_) = which {
+            println!("{node}: loaded");
         }
-        Which::Local(profile) => {
-            let cluster = Cluster::open_started(&profile)?;
-            cluster
-                .load_image(&bytes::Bytes::from(archive))
-                .map_err(|error| cluster.note_if_down(error))?
-        }
-        Which::Any(_) => single_threaded()?.block_on(async {
-            let access = access::open(target)?;
-            let nodes = access.real_nodes().await?;
-            images::load(&access, &nodes, &archive, |node| println!("{node}: loaded")).await
-        })?,
     };
+    let names = single_threaded()?.block_on(async {
+        let (access, nodes) = connect(target).await?;
+        images::load(&access, &nodes, &archive, on_loaded).await
+    })?;
     for warning in warnings(&names) {
         eprintln!("warning: {warning}");
     }
@@ -50,14 +68,10 @@ pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
 
 /// Prints the images of all nodes.
 pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
-    let (images, count) = match target.cluster() {
-        Which::Local(profile) => list_local(&Cluster::open_started(&profile)?)?,
-        Which::Any(_) => single_threaded()?.block_on(async {
-            let access = access::open(target)?;
-            let nodes = access.real_nodes().await?;
-            anyhow::Ok((images::list(&access, &nodes).await.images, nodes.len()))
-        })?,
-    };
+    let (images, count) = single_threaded()?.block_on(async {
+        let (access, nodes) = connect(target).await?;
+        anyhow::Ok((images::list(&access, &nodes).await.images, nodes.len()))
+    })?;
     if output == Output::Json {
         let entries = images
             .iter()
@@ -89,34 +103,16 @@ pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn list_local(cluster: &Cluster) -> anyhow::Result<(Holders, usize)> {
-    let mut images = Holders::new();
-    for node in cluster.running_nodes("isn't listed") {
-        let listed = image::list(&cluster.runtime_socket(node))
-            .with_context(|| format!("failed to list the images on node {}", node.name))?;
-        for image in listed.into_iter().filter(|image| !image.is_id()) {
-            images
-                .entry((image.name, image.digest))
-                .or_default()
-                .push(node.name.clone());
-        }
-    }
-    Ok((images, cluster.profile.with_runtime().count()))
-}
-
 /// Removes images from all nodes.
 ///
 /// # Errors
 /// When an image is built in or on no node. Nothing is removed then.
 pub fn remove(target: &Target, given: &[String]) -> anyhow::Result<()> {
     let choose = |known: &BTreeSet<&str>| given.iter().map(|given| removable(given, known)).collect();
-    let names = match target.cluster() {
-        Which::Local(profile) => cluster::remove_images(&profile, choose)?,
-        Which::Any(_) => single_threaded()?.block_on(async {
-            let access = access::open(target)?;
-            images::remove(&access, &access.real_nodes().await?, choose).await
-        })?,
-    };
+    let names = single_threaded()?.block_on(async {
+        let (access, nodes) = connect(target).await?;
+        images::remove(&access, &nodes, choose).await
+    })?;
     names.iter().for_each(|name| println!("{name} is removed"));
     Ok(())
 }
@@ -165,9 +161,6 @@ mod tests {
     fn an_image_without_a_full_name_gets_a_warning() {
         assert_eq!(warnings(&[]).len(), 1);
         let found = warnings(&["localhost/a:1", "b:1", "docker.io/my/c:1"].map(str::to_owned));
-        assert!(
-            matches!(&found[..], [one] if one.ends_with("docker.io/library/b:1")),
-            "{found:?}"
-        );
+        std::assert_matches!(&found[..], [one] if one.ends_with("docker.io/library/b:1"));
     }
 }

@@ -3,11 +3,10 @@
 //! - Each node has a mount and a UTS namespace in addition to its network namespace.
 //!   Bind-mounted files keep them alive, so that a restarted agent finds the mounts that its containers use.
 //! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
-//!   That is the node's root directory. In a cluster that an earlier release has created, only [`DIRECTORIES`]
-//!   are there, and the nodes' other data is among the host's files.
+//!   That is the node's root directory. Without [`Profile::has_own_files`], only [`DIRECTORIES`] are there, and
+//!   the nodes' other data is among the host's files.
 //! - The nodes of a copy see empty directories in place of other clusters' persistent volumes.
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
-//! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 //! - A node shares the entries that the host's `/etc` had at its start. A new entry directly in `/etc` isn't
 //!   shared: the host's appears at the cluster's next start, and the node's lasts only if it has its own root.
 
@@ -17,6 +16,7 @@ mod view;
 pub use root::OWN_PATHS;
 pub use view::{Stat, View};
 
+use crate::migrations;
 use crate::profile::{Machine, Profile};
 use anyhow::Context as _;
 use nodeagent_server::private_directory;
@@ -24,7 +24,7 @@ use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, moun
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use trireme_host::command::run;
-use trireme_host::{files, process};
+use trireme_host::files;
 
 /// The directories that every node has to itself: those of `trireme`, the kubelet and CNI plugins.
 pub const DIRECTORIES: &[&str] = &[
@@ -38,8 +38,7 @@ pub const DIRECTORIES: &[&str] = &[
     "/var/log/containers",
     "/var/log/pods",
 ];
-/// The data of add-ons. A node of an earlier release goes on sharing these with the host, where
-/// its data may be.
+/// The data of add-ons.
 pub const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
@@ -66,23 +65,18 @@ const OF_RUN: [&str; 7] = [
 /// Creates the node's mount and UTS namespaces unless they exist.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     let files = Files::new(profile, node);
-    let in_use = !process::namespace_processes(&profile.namespace_of(node)).is_empty();
-    if is_namespace(&files.mounts) || in_use {
+    if is_namespace(&files.mounts) {
         return Ok(());
     }
     files.prepare()?;
     let directory = profile.directory_of(node);
-    // As a boot would, remove the file that makes an upgraded agent keep its private CNI directories.
-    files::remove(&profile.run_directory_of(node).join("containerd.toml"))?;
-    // Only earlier releases have written this file.
-    let is_new = !own(&directory, RESOLV_CONF).exists();
+    migrations::forget_runtime_configuration(profile, node)?;
+    let add_ons = OF_ADD_ONS
+        .iter()
+        .filter(|target| !migrations::is_shared_with_host(&own(&directory, "/"), target));
     let mut binds: Vec<(PathBuf, PathBuf)> = DIRECTORIES
         .iter()
-        .chain(
-            OF_ADD_ONS
-                .iter()
-                .filter(|target| is_new || own(&directory, target).exists()),
-        )
+        .chain(add_ons)
         .map(|target| (own(&directory, target), target.into()))
         .collect();
     binds.push((profile.run_directory_of(node), RUN.into()));
@@ -160,6 +154,11 @@ fn unshare(args: &[&str]) -> anyhow::Result<()> {
         done = run("taskset", &[&pinned, args].concat()).map(drop);
     }
     done
+}
+
+/// Whether the node has its mount and UTS namespaces.
+pub fn exists(profile: &Profile, node: &Machine) -> bool {
+    is_namespace(&Files::new(profile, node).mounts)
 }
 
 /// Unpins the node's namespaces. The kernel destroys them when their last process exits.

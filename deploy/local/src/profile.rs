@@ -40,20 +40,11 @@ use trireme_host::files;
 use trireme_machines::cli::DEFAULT_PROFILE;
 use trireme_machines::topology::StoreKind;
 
-/// The format version of profiles with a single-process control plane, as the first release wrote them.
-const BESIDE_SWITCH: u32 = 1;
-/// The format version of profiles with a topology, whose servers and store members have their own machines.
-const FOUNDED: u32 = 2;
-/// The format version of profiles with regions or store disks. It makes earlier releases reject such a
-/// profile, because those releases would start the store members without their data.
-const PLACED: u32 = 3;
-/// The format version of profiles with simulated nodes. Earlier releases would leave their processes running.
-const SIMULATING: u32 = 4;
-/// The format version of profiles with API faults, upstream's timings, volume disks or a size for their nodes.
-/// Earlier releases would drop them.
-const TUNED: u32 = 5;
-/// The format version of profiles whose nodes have their own files. Earlier releases would start them without those.
+/// The current format. Each of the formats from 1 on has only added fields, so they are all read alike.
 const FORMAT: u32 = 6;
+/// The format of 0.4.0, which a profile keeps unless its nodes have their own files. That release can then
+/// still run the clusters that it has created, and refuses those whose nodes it would start without their files.
+const FORMAT_WITH_SHARED_FILES: u32 = 5;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
 
@@ -115,7 +106,7 @@ pub struct Profile {
     /// The cluster was restored from a backup, whose PVs may name the directories of another local cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
-    /// Whether each node has a root directory of its own. Earlier releases gave nodes the host's.
+    /// Whether each node has a root directory of its own. In a profile without this field, nodes have the host's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_files: bool,
 }
@@ -191,8 +182,8 @@ impl Profile {
         // Parse the version first, because a newer format may have a different structure.
         let Version { version } = serde_json::from_str(text)?;
         ensure!(
-            (BESIDE_SWITCH..=FORMAT).contains(&version),
-            "the profile's format {version} is not known to this release (it knows {BESIDE_SWITCH} to {FORMAT}); \
+            (1..=FORMAT).contains(&version),
+            "the profile's format {version} is not known to this release (it knows 1 to {FORMAT}); \
              use the release that wrote it"
         );
         Ok(serde_json::from_str(text)?)
@@ -214,7 +205,7 @@ impl Profile {
             .find(|slot| !taken.contains(slot))
             .context("all 255 subnets are taken by other local clusters")?;
         let profile = Self {
-            version: topology.map_or(BESIDE_SWITCH, |_| FOUNDED),
+            version: FORMAT,
             name: name.to_owned(),
             slot,
             topology,
@@ -243,23 +234,15 @@ impl Profile {
     }
 
     pub fn save(&self) -> anyhow::Result<()> {
-        let mut stored = self.clone();
-        if self.regions.is_some() || self.store_disk_mib.is_some() {
-            stored.version = PLACED;
-        }
-        if !self.simulators.is_empty() || self.large_pod_range {
-            stored.version = SIMULATING;
-        }
-        if self.api_faults
-            || self.upstream_timings
-            || self.volume_disk_mib.is_some()
-            || !self.node_size.is_unlimited()
-        {
-            stored.version = TUNED;
-        }
-        if self.has_own_files {
-            stored.version = FORMAT;
-        }
+        let version = if self.has_own_files {
+            FORMAT
+        } else {
+            FORMAT_WITH_SHARED_FILES
+        };
+        let stored = Self {
+            version,
+            ..self.clone()
+        };
         Ok(state::file(&self.name).save(&stored)?)
     }
 
@@ -347,11 +330,11 @@ pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BESIDE_SWITCH, Cni, Profile, Role, Size, Topology, check_name};
+    use super::{Cni, FORMAT, Profile, Role, Size, Topology, check_name};
 
     fn profile() -> Profile {
         Profile {
-            version: BESIDE_SWITCH,
+            version: FORMAT,
             name: "blue".to_owned(),
             slot: 7,
             topology: None,
@@ -420,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_releases_profiles_are_read_and_written_as_they_were() {
+    fn a_profile_of_format_1_loses_and_gains_no_field() {
         let text = r#"{"version":1,"name":"trireme","slot":0,"nodes":[{"name":"trireme-1","number":1}],"registry_mirrors":[]}"#;
         let profile = Profile::parse(text).expect("known");
         assert_eq!(serde_json::to_string(&profile).expect("text"), text);

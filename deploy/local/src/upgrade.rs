@@ -6,7 +6,7 @@
 //! such machines from the new binary. Without a topology, a control plane that is down is always started.
 
 use crate::cluster::{Cluster, fault};
-use crate::profile::{self, Machine, Role};
+use crate::profile::{Machine, Role};
 use anyhow::{Context as _, bail};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -51,9 +51,8 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
 }
 
 async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> {
-    crate::simulated::refuse(name)?;
-    let _guard = profile::lock_existing(name)?;
-    let cluster = Cluster::open(name)?.with_program(program);
+    let (_guard, cluster) = Cluster::lock(name)?;
+    let cluster = cluster.with_program(program);
     let access = cluster.access()?;
     if !force {
         fault::ensure_restartable(&cluster.profile)?;

@@ -30,7 +30,6 @@ use rustix::process::Signal;
 use std::path::PathBuf;
 use trireme_host::files;
 use trireme_host::process::{self, Identity};
-use trireme_roles::clock::SHIFT_FILE;
 
 pub const NO_DISKS: &str = "the store shares the host's disk; \
                             `trireme up --topology TOPOLOGY --store-disk 2Gi` gives each member of a new cluster its own";
@@ -63,8 +62,6 @@ pub async fn restore_power(profile: &Profile, name: &str) -> anyhow::Result<()> 
         for disk in own_disks(profile, name) {
             disk.recover().await?;
         }
-        // A cluster that an earlier release has started has no resolver yet.
-        super::resolver::start(profile).await?;
         machine::make(profile, machine)?;
         files::remove(&power_mark(profile, name))?;
     }
@@ -94,14 +91,14 @@ pub fn clock_file(profile: &Profile, machine: &str) -> PathBuf {
     profile.run_directory().join(format!("{machine}.clock"))
 }
 
-/// Whether the machine's process follows its [`clock_file`]. One that an earlier release has started doesn't.
-pub fn has_own_clock(cluster: &Cluster, machine: &str) -> bool {
-    let environment = cluster
-        .processes
-        .find(machine)
-        .map(|process| std::fs::read(format!("/proc/{}/environ", process.pid)));
-    environment
-        .is_some_and(|read| read.is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SHIFT_FILE)))
+/// Whether the machine has a process that follows its [`clock_file`].
+pub fn has_own_clock(cluster: &Cluster, name: &str) -> bool {
+    let is_simulator = cluster
+        .profile
+        .simulators
+        .iter()
+        .any(|simulator| simulator.name == name);
+    !is_simulator && cluster.processes.find(name).is_some()
 }
 
 /// Suspends all processes of a machine.

@@ -246,11 +246,8 @@ impl Cluster {
             machine.name,
             profile.name
         );
-        if machine.has_runtime() {
-            self.give_images(machine)?;
-            if self.processes.find(&machine.name).is_none() {
-                super::fault::kernel::wake(profile, &machine.name);
-            }
+        if machine.has_runtime() && self.processes.find(&machine.name).is_none() {
+            super::fault::kernel::wake(profile, &machine.name);
         }
         // The output goes to a log, so it must not contain tokens.
         let mut environment = vec![(NO_TOKENS, "true".to_owned()), (LOCAL_CLUSTER, "true".to_owned())];

@@ -48,10 +48,14 @@ impl Outage {
         }
     }
 
+    pub(super) fn lacked_agent(&self, node: &Machine) -> bool {
+        self.agents.contains(&node.name)
+    }
+
     /// Whether the condition is from before the outage.
     /// A Node stays Ready for a while after its agent has ended.
     pub(super) fn is_outdated(&self, node: &Machine, ready: &NodeCondition) -> bool {
-        self.agents.contains(&node.name) && !api::is_reported(ready, self.seen, Timestamp::now())
+        self.lacked_agent(node) && !api::is_reported(ready, self.seen, Timestamp::now())
     }
 
     /// A pod that doesn't come back gets a warning, because the cluster works without it.

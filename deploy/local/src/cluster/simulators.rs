@@ -27,7 +27,7 @@ use trireme_host::steps::Steps;
 
 /// How much each node adds to the pause between two lists of all nodes.
 const POLL_DELAY_PER_NODE: Duration = Duration::from_millis(2);
-/// How long a simulator may take to accept more nodes. One of an earlier release never does.
+/// How long a simulator may take to accept more nodes. After that, it is restarted.
 const SCALE_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_DELETIONS: usize = 16;
 const LOG: &str = "TRIREME_LOG";

@@ -2,9 +2,9 @@
 //! The nodes run containerd, so the images are loaded into them afterwards.
 
 use crate::cli::minikube::Build;
-use crate::image::full_name;
 use crate::load;
 use anyhow::{Context as _, bail, ensure};
+use nodeagent_containerd::full_name;
 use std::process::{Command, Stdio};
 use trireme_host::command;
 

@@ -8,7 +8,8 @@ use disk::Checkpoint;
 use std::path::PathBuf;
 use trireme_host::files;
 
-/// The entries that a cluster creates, apart from `profile.json`.
+/// The entries that a cluster creates, apart from `profile.json`. `images` is there until
+/// [`crate::migrations`] has emptied it.
 const ENTRIES: [&str; 7] = [
     "nodes",
     "store",

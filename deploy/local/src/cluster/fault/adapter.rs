@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use trireme_client::diagnosis;
 use trireme_config::api;
-use trireme_config::machine::{Part, config};
 use trireme_config::members::CLIENT_PORT;
 use trireme_config::saved::read_server;
 use trireme_host::output::printable;
@@ -75,10 +74,6 @@ impl chaos::Cluster for Adapter {
             .servers
             .first()
             .map_or_else(|| profile.pki(), |first| profile.config_directory(first));
-        // A server that an earlier release has started has no file, and so no settings of its own.
-        if !config(&directory, Part::Server).try_exists()? {
-            return Ok(Timings::TRIREME);
-        }
         let server = read_server(&directory)?;
         let seconds = |seconds: i64| Duration::from_secs(seconds.unsigned_abs());
         Ok(Timings {
@@ -151,7 +146,7 @@ impl chaos::Cluster for Adapter {
             Effect::Clock(machine, _) => {
                 let name = self.name(machine);
                 let is_idle = !fault::has_own_clock(&self.cluster, name);
-                is_idle.then(|| format!("{name} is down, is simulated, or was started by an earlier release"))
+                is_idle.then(|| format!("{name} is down or simulated"))
             }
             // Heartbeats cross every link between machines.
             _ => None,
