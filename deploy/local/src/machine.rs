@@ -13,7 +13,7 @@
 mod root;
 mod view;
 
-pub use root::OWN_PATHS;
+pub use root::{OWN_PATHS, refuse_links};
 pub use view::{Stat, View};
 
 use crate::migrations;
@@ -84,12 +84,15 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
         let hidden = profile.volumes_of_others()?.into_iter();
         binds.extend(hidden.map(|target| (own(&directory, &target.to_string_lossy()), target)));
     }
+    let root = own_root(profile, node);
     for (source, _) in &binds {
+        if let Some(root) = &root {
+            refuse_links(root, source)?;
+        }
         std::fs::create_dir_all(source).with_context(|| format!("failed to create {}", source.display()))?;
     }
     let mounts = format!("--mount={}", files.mounts.display());
     let host_name = format!("--uts={}", files.host_name.display());
-    let root = profile.has_own_files.then(|| own(&directory, "/"));
     let set_up = || set_up(root.as_deref(), &binds, &resolv_conf(profile));
     unshare(&[
         &mounts,
@@ -104,6 +107,13 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     .and_then(|()| private_directory::within(&files.mounts, set_up))
     .or_else(|error| files.remove().and(Err(error)))
     .with_context(|| format!("failed to open the namespaces of {}", node.name))
+}
+
+/// Returns the node's root directory, unless it has the host's.
+pub fn own_root(profile: &Profile, node: &Machine) -> Option<PathBuf> {
+    profile
+        .has_own_files
+        .then(|| own(&profile.directory_of(node), "/"))
 }
 
 /// Makes a node's mounts, inside of its new namespace. `binds` has the source and the target of each bind mount.

@@ -6,6 +6,7 @@
 //! - A cgroup limits the writes of a machine's own processes to its disk. Pods aren't affected.
 
 use crate::cluster::Cluster;
+use crate::machine::{own_root, refuse_links};
 use crate::profile::{Machine, Profile};
 use anyhow::{Context as _, ensure};
 use disk::is_mount_point;
@@ -35,6 +36,8 @@ pub struct Disk<'a> {
     top: PathBuf,
     /// Where the machine keeps the data.
     data: PathBuf,
+    /// The machine's own root directory, in which it may have put links on the way to `data`.
+    root: Option<PathBuf>,
     mebibytes: u32,
 }
 
@@ -46,6 +49,7 @@ impl<'a> Disk<'a> {
             machine,
             top: directory.join("disk"),
             data: directory.join(DATA),
+            root: own_root(profile, machine),
             mebibytes: profile.store_disk_mib.filter(|_| profile.has_member(machine))?,
         })
     }
@@ -57,6 +61,7 @@ impl<'a> Disk<'a> {
             machine,
             top: profile.directory_of(machine).join("volume-disk"),
             data: profile.agent_data(machine).join("volumes"),
+            root: own_root(profile, machine),
             mebibytes,
         });
         Self::for_store(profile, machine)
@@ -78,6 +83,9 @@ impl<'a> Disk<'a> {
         let image = self.image();
         let top = self.top.clone();
         let data = self.data.clone();
+        if let Some(root) = &self.root {
+            refuse_links(root, &data)?;
+        }
         files::private_directory(&top)?;
         files::private_directory(&data)?;
         if !image.try_exists()? && !image.is_symlink() {

@@ -8,6 +8,11 @@
 //! | other directories, such as `/opt` and `/mnt` | its own, with the host's entries in them, read-only |
 //!
 //! An overlay wouldn't do. It goes on showing a file that the host has replaced, and it needs root.
+//!
+//! The root is put together from outside, where a link that the node has made would lead to the host's files. So
+//! no link in it is followed. Resolving links within the root wouldn't do, because the host's directories are
+//! mounted there, and become read-only only at the end. Where the node can do without the host's entry, its link
+//! stays. Otherwise the start fails, and names the link.
 
 use anyhow::Context as _;
 use rustix::fs::{StatVfsMountFlags, statvfs};
@@ -85,11 +90,24 @@ pub fn enter(root: &Path) -> anyhow::Result<()> {
         .into_iter()
         .filter(|path| path.is_symlink() && path.exists())
     {
-        let own = root.inside(path);
-        fs::create_dir_all(own.parent().unwrap_or(&own))?;
-        link(&fs::canonicalize(path)?, &own)?;
+        root.link(&fs::canonicalize(path)?, path)?;
     }
     root.pivot().context("failed to change the root directory")
+}
+
+/// Fails if `path` is inside of `root`, and it or one of its parents there is a link.
+pub fn refuse_links(root: &Path, path: &Path) -> io::Result<()> {
+    let inner = path
+        .ancestors()
+        .take_while(|above| *above != root && above.starts_with(root));
+    // Only the outermost link is sure to be the node's own.
+    match inner.filter(|above| above.is_symlink()).last() {
+        Some(link) => Err(io::Error::other(format!(
+            "{} is a link, which could lead to this machine's files; replace it with a directory",
+            link.display()
+        ))),
+        None => Ok(()),
+    }
 }
 
 struct Root<'a> {
@@ -99,15 +117,11 @@ struct Root<'a> {
 
 impl<'a> Root<'a> {
     fn prepare(directory: &'a Path) -> io::Result<Self> {
-        for (path, mode) in [
-            ("", 0o755),
-            ("run", 0o755),
-            ("var/log", 0o755),
-            ("var/tmp", 0o1777),
-        ] {
-            fs::create_dir_all(directory.join(path))?;
-            fs::set_permissions(directory.join(path), Permissions::from_mode(mode))?;
-        }
+        let root = Self {
+            directory,
+            read_only: Vec::new(),
+        };
+        root.create_directories()?;
         // It lies inside of a directory that it shows, which must not get a copy of all these mounts.
         mount_bind_recursive(directory, directory)?;
         mount_change(directory, MountPropagationFlags::UNBINDABLE)?;
@@ -119,16 +133,28 @@ impl<'a> Root<'a> {
             c"mode=755",
         )?;
         fs::create_dir(directory.join("run/lock"))?;
-        for name in ["run", "run/lock"] {
-            link(
-                &Path::new("/").join(name),
-                &directory.join("var").join(name.trim_start_matches("run/")),
-            )?;
+        root.link(Path::new("/run"), Path::new("/var/run"))?;
+        root.link(Path::new("/run/lock"), Path::new("/var/lock"))?;
+        Ok(root)
+    }
+
+    fn create_directories(&self) -> io::Result<()> {
+        for path in ["run", "var"] {
+            refuse_links(self.directory, &self.directory.join(path))?;
         }
-        Ok(Self {
-            directory,
-            read_only: Vec::new(),
-        })
+        for (path, mode) in [
+            ("", 0o755),
+            ("run", 0o755),
+            ("var/log", 0o755),
+            ("var/tmp", 0o1777),
+        ] {
+            let own = self.directory.join(path);
+            if !own.is_symlink() {
+                fs::create_dir_all(&own)?;
+                fs::set_permissions(&own, Permissions::from_mode(mode))?;
+            }
+        }
+        Ok(())
     }
 
     fn inside(&self, path: &Path) -> PathBuf {
@@ -138,13 +164,16 @@ impl<'a> Root<'a> {
     fn add_top_level(&mut self, path: &Path) -> io::Result<()> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if path.is_symlink() {
-            return link(&path.read_link()?, &self.inside(path));
+            return self.link(&path.read_link()?, path);
         }
         if matches!(&*name, "run" | "var") || SHARED.iter().any(|shared| path == Path::new(shared)) {
             return Ok(());
         }
         if SYSTEM.iter().any(|prefix| name.starts_with(prefix)) {
             self.read_only.push(self.bind(path)?);
+            return Ok(());
+        }
+        if self.inside(path).is_symlink() {
             return Ok(());
         }
         // What the user can't list, or what isn't a directory, is shown as it is.
@@ -167,6 +196,9 @@ impl<'a> Root<'a> {
             return Ok(());
         };
         let own = self.inside(path);
+        if refuse_links(self.directory, own.parent().unwrap_or(self.directory)).is_err() {
+            return Ok(());
+        }
         let is_free = match own.symlink_metadata() {
             Err(_) => true,
             Ok(found) if found.file_type() != entry.file_type() && (found.is_dir() || entry.is_dir()) => {
@@ -177,7 +209,7 @@ impl<'a> Root<'a> {
             Ok(found) => found.len() == 0,
         };
         if is_free && entry.is_symlink() {
-            link(&path.read_link()?, &own)?;
+            self.link(&path.read_link()?, path)?;
         } else if is_free {
             self.read_only.push(self.bind(path)?);
         }
@@ -187,6 +219,7 @@ impl<'a> Root<'a> {
     /// Mounts the host's `path` at the same path of the node. Returns the mount point.
     fn bind(&self, path: &Path) -> io::Result<PathBuf> {
         let point = self.inside(path);
+        refuse_links(self.directory, &point)?;
         if path.is_dir() {
             fs::create_dir_all(&point)?;
         } else if !point.exists() {
@@ -195,6 +228,21 @@ impl<'a> Root<'a> {
         }
         mount_bind_recursive(path, &point)?;
         Ok(point)
+    }
+
+    /// Makes the node's `path` a link to `target`, unless it is another kind of file.
+    fn link(&self, target: &Path, path: &Path) -> io::Result<()> {
+        let own = self.inside(path);
+        let parent = own.parent().unwrap_or(self.directory);
+        refuse_links(self.directory, parent)?;
+        fs::create_dir_all(parent)?;
+        if own.is_symlink() {
+            fs::remove_file(&own)?;
+        }
+        match symlink(target, &own) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            linked => linked,
+        }
     }
 
     fn protect(&self) -> anyhow::Result<()> {
@@ -239,13 +287,71 @@ impl<'a> Root<'a> {
     }
 }
 
-/// Makes `path` a link to `target`, unless it is another kind of file.
-fn link(target: &Path, path: &Path) -> io::Result<()> {
-    if path.is_symlink() {
-        fs::remove_file(path)?;
+#[cfg(test)]
+mod tests {
+    use super::Root;
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    use std::path::Path;
+
+    /// Runs `attempt` on a root in which `link` leads to a directory outside, which must stay as it is.
+    fn with_link(link: &Path, attempt: impl FnOnce(&mut Root<'_>)) {
+        let [directory, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::set_permissions(&outside, Permissions::from_mode(0o700)).unwrap();
+        let mut root = Root {
+            directory: directory.path(),
+            read_only: Vec::new(),
+        };
+        let own = root.inside(link);
+        fs::create_dir_all(own.parent().unwrap()).unwrap();
+        symlink(&outside, &own).unwrap();
+        attempt(&mut root);
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
+        assert_eq!(
+            outside.path().metadata().unwrap().permissions().mode() & 0o7777,
+            0o700
+        );
+        assert!(own.is_symlink());
     }
-    match symlink(target, path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        linked => linked,
+
+    #[track_caller]
+    fn assert_refused<T: std::fmt::Debug>(result: std::io::Result<T>, link: &Path) {
+        let error = result.unwrap_err().to_string();
+        assert!(
+            error.contains(&format!("{} is a link", link.display())),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn the_basic_directories_are_not_created_through_links() {
+        for link in ["/var", "/run"].map(Path::new) {
+            with_link(link, |root| assert_refused(root.create_directories(), link));
+        }
+        with_link(Path::new("/var/tmp"), |root| root.create_directories().unwrap());
+    }
+
+    #[test]
+    fn nothing_is_linked_or_mounted_through_a_link() {
+        let host = tempfile::tempdir().unwrap();
+        let host = host.path();
+        let file = host.join("file");
+        fs::write(&file, "").unwrap();
+        with_link(host, |root| {
+            assert_refused(root.link(Path::new("/run"), &host.join("link")), host);
+            assert_refused(root.bind(&file), host);
+            assert_refused(root.bind(host), host);
+        });
+    }
+
+    #[test]
+    fn a_nodes_link_hides_the_entries_of_the_host() {
+        let host = tempfile::tempdir().unwrap();
+        let host = host.path();
+        symlink("target", host.join("link")).unwrap();
+        with_link(host, |root| {
+            root.add_top_level(host).unwrap();
+            root.show_read_only(&host.join("link")).unwrap();
+        });
     }
 }
