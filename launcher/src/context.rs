@@ -159,8 +159,8 @@ preferences: {unwanted: a}
         }
         assert_eq!(copy["current-context"], "prod");
 
-        let of_another = extract(&OWN.replace(": prod", ": trireme"));
-        assert!(of_another.contains("prod.invalid") && !of_another.contains("login"));
+        let foreign = extract(&OWN.replace(": prod", ": trireme"));
+        assert!(foreign.contains("prod.invalid") && !foreign.contains("login"));
         assert_eq!(extract("users: ["), "invalid\n");
     }
 

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// Variables that name programs, libraries or directories of this machine.
-const OF_THIS_MACHINE: [&str; 7] = [
+const CLIENT_ONLY: [&str; 7] = [
     "PATH",
     "SHELL",
     "TMPDIR",
@@ -24,7 +24,7 @@ pub(crate) type Variables = BTreeMap<OsString, OsString>;
 pub(crate) fn variables(sandbox: &Sandbox, sudo_home: Option<&Path>) -> BTreeMap<OsString, OsString> {
     let record = &sandbox.record;
     let is_foreign = |name: &OsString| {
-        OF_THIS_MACHINE.iter().any(|own| name == own)
+        CLIENT_ONLY.iter().any(|own| name == own)
             || (sudo_home.is_none() && name.as_encoded_bytes().starts_with(b"SUDO_"))
     };
     let mut variables = Variables::from_iter(std::env::vars_os().filter(|(name, _)| !is_foreign(name)));

@@ -61,9 +61,9 @@ use trireme_machines::setup::wait_for_serving_certificate;
 
 /// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as
 /// that of `init` and `join`.
-const START_TIMEOUT: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_mins(3);
 /// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
-const PLUGIN_TIMEOUT: Duration = Duration::from_secs(300);
+const PLUGIN_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A handle to a local cluster: its profile and its processes.
 pub struct Cluster {
@@ -477,8 +477,8 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
         }
         None => {
             // Only the machines of a topology can be restored.
-            let of_copy = options.restore.is_some().then_some(Topology::AllInOne);
-            Profile::create(name, options.topology.or(of_copy))?
+            let for_copy = options.restore.is_some().then_some(Topology::AllInOne);
+            Profile::create(name, options.topology.or(for_copy))?
         }
     };
     let planned = plan(profile.clone(), options);

@@ -105,7 +105,7 @@ pub fn remove(name: &str, server: &str, pki: &Pki, is_at: IsAt) -> anyhow::Resul
 /// Says that a kubeconfig has lost its current context, and how to select another one. It suggests only a context
 /// that `is_at` the local cluster of its name. None is selected, because the next command may be meant for the old one.
 fn without_current(path: &Path, removed: &str, is_at: impl Fn(&str, &Destination) -> bool) -> String {
-    let is_of_local = |context: &String| {
+    let leads_to_local = |context: &String| {
         let source = Source {
             file: Some(path.to_owned()),
             context: Some(context.clone()),
@@ -114,7 +114,7 @@ fn without_current(path: &Path, removed: &str, is_at: impl Fn(&str, &Destination
         found.is_some_and(|(name, destination)| is_at(name, &destination))
     };
     let others = kubeconfig::contexts(path).unwrap_or_default();
-    let advice = match others.iter().find(|context| is_of_local(context)) {
+    let advice = match others.iter().find(|context| leads_to_local(context)) {
         Some(other) => format!("; `kubectl config use-context {other}` selects another local cluster"),
         None if others.is_empty() => String::new(),
         None => "; `kubectl config get-contexts` lists the others".to_owned(),
@@ -158,10 +158,10 @@ pub fn is_of_root(name: &str) -> bool {
 /// Returns the names of the clusters whose contexts in this kubeconfig lead into root's network.
 pub fn clusters_of_root(path: &Path) -> anyhow::Result<Vec<String>> {
     let contexts = kubeconfig::contexts(path)?;
-    let of_root = contexts
+    let local_contexts = contexts
         .iter()
         .filter(|context| kubeconfig::read_context(path, context).is_ok_and(|entry| is_local(&entry.server)));
-    let names = of_root.filter_map(|context| profile::name_in_context(context));
+    let names = local_contexts.filter_map(|context| profile::name_in_context(context));
     Ok(Vec::from_iter(
         names
             .filter(|name| profile::check_name(name).is_ok())

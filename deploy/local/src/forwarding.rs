@@ -15,7 +15,7 @@ use trireme_host::command::{run, run_with_input};
 /// How the names of the clusters' interfaces on the host begin.
 pub const INTERFACE_PREFIX: &str = "trireme";
 const SWITCH: &str = "net.ipv4.ip_forward";
-const OF_GUESTS: [&str; 2] = ["bridge", "veth"];
+const GUEST_INTERFACE_KINDS: [&str; 2] = ["bridge", "veth"];
 const GUARD: &str = "trireme_forwarding";
 
 /// Returns the nftables rules of `table` that keep other machines from the cluster behind `interface`.
@@ -46,7 +46,7 @@ pub fn enable() -> anyhow::Result<()> {
          chain guard {{\ntype filter hook forward priority filter;\n\
          ct state established,related accept\nct status dnat accept\niifname @closed drop\n{}drop\n}}\n}}\n",
         names.join(", "),
-        OF_GUESTS
+        GUEST_INTERFACE_KINDS
             .map(|kind| format!("meta iifkind \"{kind}\" accept\n"))
             .concat()
     );
@@ -61,10 +61,9 @@ pub fn restore() -> anyhow::Result<()> {
         return Ok(());
     }
     let closed = run("nft", &["list", "set", "ip", GUARD, "closed"])?;
-    if interfaces()?
-        .iter()
-        .all(|(name, kind)| !OF_GUESTS.contains(&kind.as_str()) || closed.contains(&format!("\"{name}\"")))
-    {
+    if interfaces()?.iter().all(|(name, kind)| {
+        !GUEST_INTERFACE_KINDS.contains(&kind.as_str()) || closed.contains(&format!("\"{name}\""))
+    }) {
         run("sysctl", &["-qw", &format!("{SWITCH}=0")])?;
         run("nft", &["delete", "table", "ip", GUARD])?;
     }

@@ -39,7 +39,7 @@ pub const DIRECTORIES: &[&str] = &[
     "/var/log/pods",
 ];
 /// The data of add-ons.
-pub const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
+pub const ADD_ON_DIRECTORIES: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
 /// The agent's directory for sockets and other runtime state.
@@ -52,7 +52,7 @@ const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
 /// In a user namespace, only the system call sets the host name.
 const SET_HOST_NAME: &str = "echo \"$0\" > /proc/sys/kernel/hostname || hostname \"$0\"";
 /// The directories in `/run` with the namespaces of pods and the sockets of add-ons.
-const OF_RUN: [&str; 7] = [
+const PRIVATE_RUN_DIRECTORIES: [&str; 7] = [
     "netns",
     "calico",
     "cilium",
@@ -71,7 +71,7 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     files.prepare()?;
     let directory = profile.directory_of(node);
     migrations::forget_runtime_configuration(profile, node)?;
-    let add_ons = OF_ADD_ONS
+    let add_ons = ADD_ON_DIRECTORIES
         .iter()
         .filter(|target| !migrations::is_shared_with_host(&own(&directory, "/"), target));
     let mut binds: Vec<(PathBuf, PathBuf)> = DIRECTORIES
@@ -124,7 +124,7 @@ fn set_up(root: Option<&Path>, binds: &[(PathBuf, PathBuf)], resolv_conf: &Path)
     mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)?;
     // Copies of these mounts would keep other nodes' network namespaces alive. There may be none.
     let _ = unmount("/run/netns", UnmountFlags::DETACH);
-    for directory in OF_RUN.map(|name| Path::new("/run").join(name)) {
+    for directory in PRIVATE_RUN_DIRECTORIES.map(|name| Path::new("/run").join(name)) {
         std::fs::create_dir_all(&directory)?;
         mount("tmpfs", &directory, "tmpfs", MountFlags::empty(), c"mode=755")?;
     }

@@ -135,7 +135,7 @@ struct Listed {
 impl Listed {
     fn new(service: &Service, urls: Vec<String>) -> Self {
         let ports = node_ports(service);
-        let port_name = |port: &NodePort| match port.of_service.to_string() {
+        let port_name = |port: &NodePort| match port.service_port.to_string() {
             number if number == port.name => number,
             number => format!("{}/{number}", port.name),
         };
@@ -218,7 +218,7 @@ struct NodePort {
     name: String,
     number: u16,
     /// The Service port that this node port maps to.
-    of_service: u16,
+    service_port: u16,
     is_tcp: bool,
 }
 
@@ -229,7 +229,7 @@ fn node_ports(service: &Service) -> Vec<NodePort> {
             Some(NodePort {
                 name: port.name.clone().unwrap_or_else(|| port.port.to_string()),
                 number: u16::try_from(port.node_port?).ok()?,
-                of_service: u16::try_from(port.port).ok()?,
+                service_port: u16::try_from(port.port).ok()?,
                 is_tcp: port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"),
             })
         })

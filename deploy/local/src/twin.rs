@@ -29,7 +29,7 @@ use trireme_machines::convergence::target_cluster::ClusterKind;
 use trireme_machines::desired::state::report_of;
 
 /// How long a new node may take to report its settings.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
+const REPORT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Fills in the flags of `up` that the file implies and the command line lacks.
 pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
@@ -318,8 +318,6 @@ mod tests {
         let (twin, left_out) = translate(&file, &profile);
         assert_eq!(Vec::from_iter(left_out), ["tracing-config-file", "virtual-ip"]);
         assert_eq!(Vec::from_iter(twin.servers.keys()), ["anonymous-auth", "disable"]);
-        assert!(
-            matches!(&twin.machines[..], [only] if only.name == "b-1" && only.flags.contains_key("max-pods"))
-        );
+        std::assert_matches!(&twin.machines[..], [only] if only.name == "b-1" && only.flags.contains_key("max-pods"));
     }
 }

@@ -138,10 +138,10 @@ pub fn machine_args(profile: &Profile, machine: &Machine, start: Start<'_>) -> V
         args.word("--dedicated-servers");
     }
     if profile.upstream_timings {
-        let of_server = UPSTREAM_SERVER_TIMINGS.iter().filter(|_| is_first);
-        let of_node = UPSTREAM_NODE_TIMINGS.iter().filter(|_| machine.has_runtime());
-        for (key, value) in of_server
-            .chain(of_node)
+        let server_timings = UPSTREAM_SERVER_TIMINGS.iter().filter(|_| is_first);
+        let node_timings = UPSTREAM_NODE_TIMINGS.iter().filter(|_| machine.has_runtime());
+        for (key, value) in server_timings
+            .chain(node_timings)
             .filter(|_| !matches!(start, Start::Bootstrap(Some(_))))
         {
             args.word(format!("--{key}={value}"));

@@ -57,7 +57,7 @@ impl<'a> Disk<'a> {
     /// Returns all disks of the machine: that of its store member, and that of its volumes.
     pub fn all_of(profile: &Profile, machine: &'a Machine) -> Vec<Self> {
         let size = profile.volume_disk_mib.filter(|_| machine.has_runtime());
-        let of_volumes = size.map(|mebibytes| Self {
+        let volume_disk = size.map(|mebibytes| Self {
             machine,
             top: profile.directory_of(machine).join("volume-disk"),
             data: profile.agent_data(machine).join("volumes"),
@@ -66,7 +66,7 @@ impl<'a> Disk<'a> {
         });
         Self::for_store(profile, machine)
             .into_iter()
-            .chain(of_volumes)
+            .chain(volume_disk)
             .collect()
     }
 

@@ -35,7 +35,7 @@ use trireme_machines::topology::{self, StoreKind};
 /// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
-pub(super) const MACHINE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const MACHINE_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether a launch makes the cluster kubectl's current context.
 #[derive(Debug, Clone, Copy)]

@@ -13,7 +13,7 @@ use trireme_host::output::explain;
 use trireme_host::process;
 use trireme_host::steps::Steps;
 
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What didn't run at one time.
 pub(super) struct Outage {
@@ -73,8 +73,8 @@ impl Outage {
 
     async fn check(&self, pods: &Api<Pod>) -> Result<(), NotRecovered> {
         for node in &self.nodes {
-            let of_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
-            let listed = api::bounded(pods.list(&of_node))
+            let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
+            let listed = api::bounded(pods.list(&on_node))
                 .await
                 .map_err(NotRecovered::Unknown)?;
             if let Some(pod) = listed.items.iter().find(|pod| is_interrupted(pod, self.seen)) {

@@ -40,7 +40,7 @@ const SHARED: [&str; 8] = [
 /// The prefixes of the top-level directories with the system's programs and settings.
 const SYSTEM: [&str; 7] = ["bin", "boot", "etc", "lib", "nix", "sbin", "usr"];
 /// The other entries of `/run` belong to the host's services, which a node must not take for its own.
-const OF_RUN: [&str; 6] = ["udev", "user", "media", "current-system", "wrappers", "WSL"];
+const SHOWN_RUN_ENTRIES: [&str; 6] = ["udev", "user", "media", "current-system", "wrappers", "WSL"];
 /// On SUSE, `/etc/ssl` has links to this directory.
 const SUSE_CERTIFICATES: &str = "/var/lib/ca-certificates";
 /// A directory with more entries is shown as a whole, because each entry would take a mount.
@@ -55,18 +55,18 @@ pub fn enter(root: &Path) -> anyhow::Result<()> {
         root.add_top_level(&path)
             .with_context(|| format!("failed to show {}", path.display()))?;
     }
-    let of_run = OF_RUN.map(|name| Path::new("/run").join(name));
+    let in_run = SHOWN_RUN_ENTRIES.map(|name| Path::new("/run").join(name));
     // The program and the user's directories may be anywhere.
     let program = std::env::current_exe()?;
-    let of_var = [program, SUSE_CERTIFICATES.into()];
-    for path in of_run
+    let maybe_in_var = [program, SUSE_CERTIFICATES.into()];
+    for path in in_run
         .iter()
-        .chain(of_var.iter().filter(|path| path.starts_with("/var")))
+        .chain(maybe_in_var.iter().filter(|path| path.starts_with("/var")))
     {
         root.show_read_only(path)
             .with_context(|| format!("failed to show {}", path.display()))?;
     }
-    let of_user = ["HOME", "TMPDIR"]
+    let user_directories = ["HOME", "TMPDIR"]
         .into_iter()
         .filter_map(std::env::var_os)
         .map(PathBuf::from);
@@ -74,7 +74,7 @@ pub fn enter(root: &Path) -> anyhow::Result<()> {
         SHARED
             .map(PathBuf::from)
             .into_iter()
-            .chain(of_user)
+            .chain(user_directories)
             .flat_map(fs::canonicalize),
     );
     shared.retain(|path| path != Path::new("/"));

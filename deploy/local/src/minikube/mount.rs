@@ -222,8 +222,8 @@ impl Mounts {
 
     fn unbind(&self, node: &View) -> anyhow::Result<()> {
         // Nothing was mounted if this machine has mounted the source at the target too.
-        let is_of_host = self.source != self.target && self.is_mounted(&View::Host)?;
-        if node.exists() && self.is_mounted(node)? && !is_of_host {
+        let comes_from_host = self.source != self.target && self.is_mounted(&View::Host)?;
+        if node.exists() && self.is_mounted(node)? && !comes_from_host {
             node.script(
                 "umount --lazy \"$0\"",
                 &[self.target.as_os_str()],

@@ -21,8 +21,8 @@ impl Profile {
     /// The directory with the administrator's keys and the CA certificate.
     pub fn pki(&self) -> PathBuf {
         let beside_switch = self.directory().join("pki");
-        let mut of_servers = self.servers.iter().map(|server| self.config_directory(server));
-        of_servers
+        let mut on_servers = self.servers.iter().map(|server| self.config_directory(server));
+        on_servers
             .find(|directory| directory.join("admin.key").exists())
             .unwrap_or(beside_switch)
     }

@@ -17,7 +17,7 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const NAME_SERVER: &str = "nameserver 10.0.2.3\n";
 /// The entries of `/run` that the user's programs may need.
 /// The others are of the machine's services, which the cluster must not take for its own.
-const OF_RUN: [&str; 5] = ["user", "media", "current-system", "wrappers", "WSL"];
+const SHOWN_RUN_ENTRIES: [&str; 5] = ["user", "media", "current-system", "wrappers", "WSL"];
 /// Where the machine's version of a covered directory is, inside of it.
 const ORIGINAL: &str = ".machine";
 
@@ -27,7 +27,7 @@ pub fn make(directory: &Path) -> anyhow::Result<()> {
     let sockets = tree(&directory.join(SOCKETS))?;
     let own = [
         machine::DIRECTORIES,
-        &machine::OF_ADD_ONS,
+        &machine::ADD_ON_DIRECTORIES,
         &[STATE_INSIDE, RESOLV_CONF],
     ]
     .concat();
@@ -37,7 +37,7 @@ pub fn make(directory: &Path) -> anyhow::Result<()> {
         })?;
     }
     cover(Path::new("/run"), ORIGINAL, |entry| {
-        OF_RUN.iter().any(|name| entry.ends_with(name))
+        SHOWN_RUN_ENTRIES.iter().any(|name| entry.ends_with(name))
     })?;
     attach(&state, Path::new(STATE_INSIDE))?;
     attach(&sockets, Path::new(SOCKETS_INSIDE))?;

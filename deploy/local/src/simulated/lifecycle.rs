@@ -28,7 +28,7 @@ use trireme_machines::integrity;
 use trireme_roles::loopback::Reservation;
 use trireme_roles::simulated_cluster::{NodeSize, SimulatedCluster};
 
-const START_TIMEOUT: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_mins(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// What a cluster creates in its directory, apart from its settings and snapshots.
 const ENTRIES: [&str; 4] = [STORE, PKI, LOGS, RUN];
