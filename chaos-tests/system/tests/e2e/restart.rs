@@ -65,6 +65,7 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
     world.trireme(&["stop"]);
     crate::why::says(&world, "why", 1, &["is stopped"]);
     assert!(!exists(&format!("/run/netns/trireme-{}-lan", world.profile)));
+    a_start_follows_no_link_of_the_node(&world);
     a_start_waits_for_the_agent_with_its_new_settings(&world);
     let ended = world.kubectl(&["get", "pod", "once", "-o=jsonpath={.status.reason}"]);
     assert_eq!(ended, "Terminated", "the agent ends the pods as in a shutdown");
@@ -113,6 +114,19 @@ fn the_flags_of_the_first_start_still_hold(world: &World) {
     let settings = format!("/var/lib/trireme/{}/pki/server.yaml", world.profile);
     let settings = std::fs::read_to_string(settings).expect("a file");
     assert!(settings.contains("api-faults: true"), "{settings}");
+}
+
+fn a_start_follows_no_link_of_the_node(world: &World) {
+    let own = world.state().join(format!("nodes/{}-1/root/opt", world.profile));
+    let aside = own.with_extension("aside");
+    let outside = tempfile::tempdir().expect("a directory");
+    std::fs::rename(&own, &aside).expect("moved");
+    std::os::unix::fs::symlink(&outside, &own).expect("a link");
+    let said = world.trireme_refused(&["start"]);
+    assert!(said.contains("root/opt is a link"), "{said}");
+    assert_eq!(std::fs::read_dir(&outside).expect("a directory").count(), 0);
+    std::fs::remove_file(&own).expect("removed");
+    std::fs::rename(&aside, &own).expect("moved back");
 }
 
 fn a_start_waits_for_the_agent_with_its_new_settings(world: &World) {

@@ -58,6 +58,7 @@ fn pods_of_three_nodes_are_one_network_and_survive_a_dead_node() {
     files::each_node_has_its_own(&world);
     minikube::files_are_copied(&world);
     minikube::images_are_removed(&world);
+    minikube::stored_images_enter_the_record(&world);
     minikube::a_node_stops_and_starts(&world);
 
     let killed = format!("{}-3", world.profile);

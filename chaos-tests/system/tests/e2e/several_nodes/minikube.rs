@@ -72,13 +72,19 @@ pub fn images_are_removed(world: &World) {
     world.trireme(&["image", "rm", "test/removed:1"]);
     assert!(!world.trireme(&["image", "list"]).contains("test/removed"));
     // Agents import these archives when they start.
-    let state = Path::new("/var/lib/trireme").join(&world.profile);
-    for directory in [
-        state.join("images"),
-        state.join(format!("nodes/{}-2/images", world.profile)),
-    ] {
-        assert_eq!(directory.read_dir().expect("a directory").count(), 0);
-    }
+    let archives = world.state().join(format!("nodes/{}-2/images", world.profile));
+    assert_eq!(archives.read_dir().expect("a directory").count(), 0);
+}
+
+/// Puts an archive where 0.4.0 has kept the loaded ones.
+pub fn stored_images_enter_the_record(world: &World) {
+    let directory = world.state().join("images");
+    std::fs::create_dir(&directory).expect("a directory");
+    Image::new().pack("docker.io/test/stored:1", &directory.join("stored.tar"));
+    assert!(world.trireme(&["up"]).contains("recording the loaded images"));
+    assert_eq!(directory.read_dir().expect("a directory").count(), 0);
+    let listed = world.trireme(&["image", "list"]);
+    assert_eq!(listed.matches("test/stored:1").count(), 3, "{listed}");
 }
 
 pub fn a_node_stops_and_starts(world: &World) {
@@ -90,8 +96,15 @@ pub fn a_node_stops_and_starts(world: &World) {
     assert_eq!(running(), [true, false, true]);
     let listed = world.trireme(&["image", "list"]);
     assert_eq!(listed.matches("trireme/hello:1\n").count(), 2, "{listed}");
+    let archive = world.file("missed.tar", "");
+    Image::new().pack("docker.io/test/missed:1", &archive);
+    world.trireme(&["image", "load", &archive.to_string_lossy()]);
+    world.trireme(&["image", "rm", "test/stored:1"]);
     world.trireme(&["node", "start", "m02"]);
     assert_eq!(running(), [true; 3]);
+    let listed = world.trireme(&["image", "list"]);
+    assert_eq!(listed.matches("test/missed:1").count(), 3, "{listed}");
+    assert!(!listed.contains("test/stored:1"), "{listed}");
     assert_eq!(read(world, "2", "/var/lib/cni/copy"), "new");
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=180s"]);
     is_refused(world, &["up", "--api-faults"], "without --api-faults");
