@@ -2,7 +2,8 @@
 //!
 //! With a topology, machines run `trireme init` and `trireme join`, which set them up and supervise their
 //! server and agent. Without one, they run `trireme server` and `trireme agent` directly, which saves the
-//! supervisors and the balancer. `trireme upgrade --binary` passes these arguments to other releases too.
+//! supervisors and the balancer ([`super::plain`]). `trireme upgrade --binary` passes these arguments to other
+//! releases too.
 
 use crate::profile::{Machine, Profile, Role};
 use anyhow::Context as _;

@@ -28,7 +28,6 @@ use trireme_host::steps::Steps;
 use trireme_machines::cli::{LOCAL_CLUSTER, NO_TOKENS};
 use trireme_machines::integrity;
 use trireme_machines::overview::Overview;
-use trireme_machines::permissions::publish_cluster_info;
 use trireme_machines::setup::CONTROL_PLANE;
 use trireme_machines::topology::{self, StoreKind};
 
@@ -126,16 +125,8 @@ impl Cluster {
             )
             .await?;
         self.wait_for_restarted(steps, &restarted).await?;
-        // In other clusters, `trireme init` does this.
         if !self.profile.is_supervised(first) {
-            let address = self.profile.api_address();
-            let pki = Pki::new(&self.profile.pki());
-            if let Err(error) = publish_cluster_info(&client, &address, &pki).await {
-                println!(
-                    "  WARNING: failed to publish the ConfigMap cluster-info: {}",
-                    explain(&error)
-                );
-            }
+            self.publish_cluster_info(&client).await;
         }
         let founder = there.is_empty().then_some(first);
         let joining = |role: Role| -> Vec<&Machine> {

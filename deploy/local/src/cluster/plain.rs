@@ -2,6 +2,11 @@
 //!
 //! Their flags go into `server.yaml` and `agent.yaml`, because only a process that runs from such a
 //! file follows `trireme apply`. The files' other keys stay, and later starts change nothing.
+//!
+//! The real commands aren't used, because this is the cluster that users create most often. With its checks and
+//! its separate start of the store, `init --no-node` has its API ready after 1.9 s instead of 1.2 s, and `join`
+//! adds 0.6 s more, on two busy cores where all of `trireme up` takes 3.9 s. Both also stay as supervisors, with
+//! 18 MB and 13 MB for each node, beside the 65 MB that Trireme's processes have in a cluster of one node.
 
 use super::Cluster;
 use crate::profile::Machine;
@@ -12,9 +17,10 @@ use std::path::Path;
 use trireme_config::machine::{Part, config};
 use trireme_config::pki::Pki;
 use trireme_config::saved::{read_server, role};
+use trireme_host::output::explain;
 use trireme_host::{files, yaml_edit};
 use trireme_machines::given_flags::is_switch;
-use trireme_machines::{integrity, server_data, setup};
+use trireme_machines::{integrity, permissions, server_data, setup};
 
 impl Cluster {
     /// Creates or renews the keys of a server that `trireme init` doesn't set up.
@@ -34,6 +40,18 @@ impl Cluster {
         integrity::check_before_bootstrap(&profile.pki(), &store)?;
         let addresses = [profile.control_address().into()];
         Pki::new(&profile.pki()).ensure(&addresses, &self.env.random, Timestamp::now())
+    }
+
+    /// Publishes the API's address and CA, as `trireme init` does. The cluster works without them.
+    pub(super) async fn publish_cluster_info(&self, client: &kube::Client) {
+        let pki = Pki::new(&self.profile.pki());
+        if let Err(error) = permissions::publish_cluster_info(client, &self.profile.api_address(), &pki).await
+        {
+            println!(
+                "  WARNING: failed to publish the ConfigMap cluster-info: {}",
+                explain(&error)
+            );
+        }
     }
 
     /// Saves the server's arguments, and returns those that start it from its file.
