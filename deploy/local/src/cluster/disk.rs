@@ -361,6 +361,7 @@ mod tests {
             role: Role::Store,
         };
         let disk = Disk {
+            root: None,
             machine: &machine,
             top: directory.path().join("disk"),
             data: directory.path().join("data"),
