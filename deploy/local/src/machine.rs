@@ -3,20 +3,20 @@
 //! - Each node has a mount and a UTS namespace in addition to its network namespace.
 //!   Bind-mounted files keep them alive, so that a restarted agent finds the mounts that its containers use.
 //! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
-//!   That is the node's root directory. In a cluster that an earlier release has created, only [`DIRECTORIES`]
-//!   are there, and the nodes' other data is among the host's files.
+//!   That is the node's root directory. Without [`Profile::has_own_files`], only [`DIRECTORIES`] are there, and
+//!   the nodes' other data is among the host's files.
 //! - The nodes of a copy see empty directories in place of other clusters' persistent volumes.
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
-//! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 //! - A node shares the entries that the host's `/etc` had at its start. A new entry directly in `/etc` isn't
 //!   shared: the host's appears at the cluster's next start, and the node's lasts only if it has its own root.
 
 mod root;
 mod view;
 
-pub use root::OWN_PATHS;
+pub use root::{OWN_PATHS, refuse_links};
 pub use view::{Stat, View};
 
+use crate::migrations;
 use crate::profile::{Machine, Profile};
 use anyhow::Context as _;
 use nodeagent_server::private_directory;
@@ -24,7 +24,7 @@ use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, moun
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use trireme_host::command::run;
-use trireme_host::{files, process};
+use trireme_host::files;
 
 /// The directories that every node has to itself: those of `trireme`, the kubelet and CNI plugins.
 pub const DIRECTORIES: &[&str] = &[
@@ -38,9 +38,8 @@ pub const DIRECTORIES: &[&str] = &[
     "/var/log/containers",
     "/var/log/pods",
 ];
-/// The data of add-ons. A node of an earlier release goes on sharing these with the host, where
-/// its data may be.
-pub const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
+/// The data of add-ons.
+pub const ADD_ON_DIRECTORIES: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
 /// The agent's directory for sockets and other runtime state.
@@ -53,7 +52,7 @@ const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
 /// In a user namespace, only the system call sets the host name.
 const SET_HOST_NAME: &str = "echo \"$0\" > /proc/sys/kernel/hostname || hostname \"$0\"";
 /// The directories in `/run` with the namespaces of pods and the sockets of add-ons.
-const OF_RUN: [&str; 7] = [
+const PRIVATE_RUN_DIRECTORIES: [&str; 7] = [
     "netns",
     "calico",
     "cilium",
@@ -66,23 +65,18 @@ const OF_RUN: [&str; 7] = [
 /// Creates the node's mount and UTS namespaces unless they exist.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     let files = Files::new(profile, node);
-    let in_use = !process::namespace_processes(&profile.namespace_of(node)).is_empty();
-    if is_namespace(&files.mounts) || in_use {
+    if is_namespace(&files.mounts) {
         return Ok(());
     }
     files.prepare()?;
     let directory = profile.directory_of(node);
-    // As a boot would, remove the file that makes an upgraded agent keep its private CNI directories.
-    files::remove(&profile.run_directory_of(node).join("containerd.toml"))?;
-    // Only earlier releases have written this file.
-    let is_new = !own(&directory, RESOLV_CONF).exists();
+    migrations::forget_runtime_configuration(profile, node)?;
+    let add_ons = ADD_ON_DIRECTORIES
+        .iter()
+        .filter(|target| !migrations::is_shared_with_host(&own(&directory, "/"), target));
     let mut binds: Vec<(PathBuf, PathBuf)> = DIRECTORIES
         .iter()
-        .chain(
-            OF_ADD_ONS
-                .iter()
-                .filter(|target| is_new || own(&directory, target).exists()),
-        )
+        .chain(add_ons)
         .map(|target| (own(&directory, target), target.into()))
         .collect();
     binds.push((profile.run_directory_of(node), RUN.into()));
@@ -90,12 +84,15 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
         let hidden = profile.volumes_of_others()?.into_iter();
         binds.extend(hidden.map(|target| (own(&directory, &target.to_string_lossy()), target)));
     }
+    let root = own_root(profile, node);
     for (source, _) in &binds {
+        if let Some(root) = &root {
+            refuse_links(root, source)?;
+        }
         std::fs::create_dir_all(source).with_context(|| format!("failed to create {}", source.display()))?;
     }
     let mounts = format!("--mount={}", files.mounts.display());
     let host_name = format!("--uts={}", files.host_name.display());
-    let root = profile.has_own_files.then(|| own(&directory, "/"));
     let set_up = || set_up(root.as_deref(), &binds, &resolv_conf(profile));
     unshare(&[
         &mounts,
@@ -112,6 +109,13 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     .with_context(|| format!("failed to open the namespaces of {}", node.name))
 }
 
+/// Returns the node's root directory, unless it has the host's.
+pub fn own_root(profile: &Profile, node: &Machine) -> Option<PathBuf> {
+    profile
+        .has_own_files
+        .then(|| own(&profile.directory_of(node), "/"))
+}
+
 /// Makes a node's mounts, inside of its new namespace. `binds` has the source and the target of each bind mount.
 fn set_up(root: Option<&Path>, binds: &[(PathBuf, PathBuf)], resolv_conf: &Path) -> anyhow::Result<()> {
     if let Some(root) = root {
@@ -120,7 +124,7 @@ fn set_up(root: Option<&Path>, binds: &[(PathBuf, PathBuf)], resolv_conf: &Path)
     mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)?;
     // Copies of these mounts would keep other nodes' network namespaces alive. There may be none.
     let _ = unmount("/run/netns", UnmountFlags::DETACH);
-    for directory in OF_RUN.map(|name| Path::new("/run").join(name)) {
+    for directory in PRIVATE_RUN_DIRECTORIES.map(|name| Path::new("/run").join(name)) {
         std::fs::create_dir_all(&directory)?;
         mount("tmpfs", &directory, "tmpfs", MountFlags::empty(), c"mode=755")?;
     }
@@ -160,6 +164,11 @@ fn unshare(args: &[&str]) -> anyhow::Result<()> {
         done = run("taskset", &[&pinned, args].concat()).map(drop);
     }
     done
+}
+
+/// Whether the node has its mount and UTS namespaces.
+pub fn exists(profile: &Profile, node: &Machine) -> bool {
+    is_namespace(&Files::new(profile, node).mounts)
 }
 
 /// Unpins the node's namespaces. The kernel destroys them when their last process exits.

@@ -125,34 +125,33 @@ async fn visit(
     arguments: Vec<OsString>,
     streams: Streams<'_>,
 ) -> anyhow::Result<u8> {
-    let (kind, needs) = (needs.visit, &needs.client);
-    if Sandbox::find(name)?.map_or(new != Some(Kind::Namespaces), |found| is_launched(&found)) {
+    let (way, needs) = (needs.visit, &needs.client);
+    let kind = Sandbox::find(name)?.map(|found| found.record.kind).or(new);
+    if kind != Some(Kind::Namespaces) {
         let mut session = trireme_launcher::Session::begin(name, new, needs, version::get(), sudo::home())?;
         let mut interrupts = Interrupts::catch()?;
         let next_signal = async || interrupts.next().await.as_raw_value();
         let code = session.run(arguments, needs, streams, next_signal).await;
-        return session.end(kind.deletes()).and(code);
+        return session.end(way.deletes()).and(code);
     }
     let session = Session::begin(name, new, needs).await?;
-    if kind.starts() {
+    if way.starts() {
         session.warn();
     }
     let code = session.run(arguments, streams).await;
-    session.end(kind.deletes()).await.and(code)
-}
-
-/// Whether the launcher reaches the sandbox, and no supervisor.
-fn is_launched(sandbox: &Sandbox) -> bool {
-    sandbox.record.kind != Kind::Namespaces && !wire::is_supervised(sandbox)
+    session.end(way.deletes()).await.and(code)
 }
 
 pub(crate) fn is_open(sandbox: &Sandbox) -> anyhow::Result<bool> {
-    Ok(wire::is_supervised(sandbox) || (is_launched(sandbox) && trireme_launcher::is_running(sandbox)?))
+    match sandbox.record.kind {
+        Kind::Namespaces => Ok(wire::is_supervised(sandbox)),
+        Kind::Container(_) => trireme_launcher::is_running(sandbox),
+    }
 }
 
 /// Whether an address of the cluster's network accepts a connection. The launcher has a timeout of its own.
 pub(crate) async fn reaches(sandbox: &Sandbox, target: SocketAddrV4, timeout: Duration) -> bool {
-    if is_launched(sandbox) {
+    if let Kind::Container(_) = sandbox.record.kind {
         return trireme_launcher::reaches(sandbox, target);
     }
     let dialled = tokio::time::timeout(timeout, supervisor::dial(sandbox, target)).await;
@@ -161,7 +160,7 @@ pub(crate) async fn reaches(sandbox: &Sandbox, target: SocketAddrV4, timeout: Du
 
 /// Returns an address of this machine that leads to `target` until the cluster stops.
 pub(crate) async fn expose(sandbox: &Sandbox, target: SocketAddrV4) -> anyhow::Result<SocketAddrV4> {
-    if is_launched(sandbox) {
+    if let Kind::Container(_) = sandbox.record.kind {
         return trireme_launcher::expose(sandbox, target);
     }
     let (port, _) = wire::call(sandbox, SUPERVISOR, &wire::ToSupervisor::Expose(target)).await?;

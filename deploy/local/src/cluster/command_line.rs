@@ -2,7 +2,8 @@
 //!
 //! With a topology, machines run `trireme init` and `trireme join`, which set them up and supervise their
 //! server and agent. Without one, they run `trireme server` and `trireme agent` directly, which saves the
-//! supervisors and the balancer. `trireme upgrade --binary` passes these arguments to other releases too.
+//! supervisors and the balancer ([`super::plain`]). `trireme upgrade --binary` passes these arguments to other
+//! releases too.
 
 use crate::profile::{Machine, Profile, Role};
 use anyhow::Context as _;
@@ -138,10 +139,10 @@ pub fn machine_args(profile: &Profile, machine: &Machine, start: Start<'_>) -> V
         args.word("--dedicated-servers");
     }
     if profile.upstream_timings {
-        let of_server = UPSTREAM_SERVER_TIMINGS.iter().filter(|_| is_first);
-        let of_node = UPSTREAM_NODE_TIMINGS.iter().filter(|_| machine.has_runtime());
-        for (key, value) in of_server
-            .chain(of_node)
+        let server_timings = UPSTREAM_SERVER_TIMINGS.iter().filter(|_| is_first);
+        let node_timings = UPSTREAM_NODE_TIMINGS.iter().filter(|_| machine.has_runtime());
+        for (key, value) in server_timings
+            .chain(node_timings)
             .filter(|_| !matches!(start, Start::Bootstrap(Some(_))))
         {
             args.word(format!("--{key}={value}"));

@@ -6,6 +6,7 @@
 //! - A cgroup limits the writes of a machine's own processes to its disk. Pods aren't affected.
 
 use crate::cluster::Cluster;
+use crate::machine::{own_root, refuse_links};
 use crate::profile::{Machine, Profile};
 use anyhow::{Context as _, ensure};
 use disk::is_mount_point;
@@ -35,6 +36,8 @@ pub struct Disk<'a> {
     top: PathBuf,
     /// Where the machine keeps the data.
     data: PathBuf,
+    /// The machine's own root directory, in which it may have put links on the way to `data`.
+    root: Option<PathBuf>,
     mebibytes: u32,
 }
 
@@ -46,6 +49,7 @@ impl<'a> Disk<'a> {
             machine,
             top: directory.join("disk"),
             data: directory.join(DATA),
+            root: own_root(profile, machine),
             mebibytes: profile.store_disk_mib.filter(|_| profile.has_member(machine))?,
         })
     }
@@ -53,15 +57,16 @@ impl<'a> Disk<'a> {
     /// Returns all disks of the machine: that of its store member, and that of its volumes.
     pub fn all_of(profile: &Profile, machine: &'a Machine) -> Vec<Self> {
         let size = profile.volume_disk_mib.filter(|_| machine.has_runtime());
-        let of_volumes = size.map(|mebibytes| Self {
+        let volume_disk = size.map(|mebibytes| Self {
             machine,
             top: profile.directory_of(machine).join("volume-disk"),
             data: profile.agent_data(machine).join("volumes"),
+            root: own_root(profile, machine),
             mebibytes,
         });
         Self::for_store(profile, machine)
             .into_iter()
-            .chain(of_volumes)
+            .chain(volume_disk)
             .collect()
     }
 
@@ -78,6 +83,9 @@ impl<'a> Disk<'a> {
         let image = self.image();
         let top = self.top.clone();
         let data = self.data.clone();
+        if let Some(root) = &self.root {
+            refuse_links(root, &data)?;
+        }
         files::private_directory(&top)?;
         files::private_directory(&data)?;
         if !image.try_exists()? && !image.is_symlink() {
@@ -353,6 +361,7 @@ mod tests {
             role: Role::Store,
         };
         let disk = Disk {
+            root: None,
             machine: &machine,
             top: directory.path().join("disk"),
             data: directory.path().join("data"),

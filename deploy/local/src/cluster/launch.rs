@@ -28,14 +28,13 @@ use trireme_host::steps::Steps;
 use trireme_machines::cli::{LOCAL_CLUSTER, NO_TOKENS};
 use trireme_machines::integrity;
 use trireme_machines::overview::Overview;
-use trireme_machines::permissions::publish_cluster_info;
 use trireme_machines::setup::CONTROL_PLANE;
 use trireme_machines::topology::{self, StoreKind};
 
 /// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
-pub(super) const MACHINE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const MACHINE_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether a launch makes the cluster kubectl's current context.
 #[derive(Debug, Clone, Copy)]
@@ -126,16 +125,8 @@ impl Cluster {
             )
             .await?;
         self.wait_for_restarted(steps, &restarted).await?;
-        // In other clusters, `trireme init` does this.
         if !self.profile.is_supervised(first) {
-            let address = self.profile.api_address();
-            let pki = Pki::new(&self.profile.pki());
-            if let Err(error) = publish_cluster_info(&client, &address, &pki).await {
-                println!(
-                    "  WARNING: failed to publish the ConfigMap cluster-info: {}",
-                    explain(&error)
-                );
-            }
+            self.publish_cluster_info(&client).await;
         }
         let founder = there.is_empty().then_some(first);
         let joining = |role: Role| -> Vec<&Machine> {
@@ -246,11 +237,8 @@ impl Cluster {
             machine.name,
             profile.name
         );
-        if machine.has_runtime() {
-            self.give_images(machine)?;
-            if self.processes.find(&machine.name).is_none() {
-                super::fault::kernel::wake(profile, &machine.name);
-            }
+        if machine.has_runtime() && self.processes.find(&machine.name).is_none() {
+            super::fault::kernel::wake(profile, &machine.name);
         }
         // The output goes to a log, so it must not contain tokens.
         let mut environment = vec![(NO_TOKENS, "true".to_owned()), (LOCAL_CLUSTER, "true".to_owned())];
