@@ -27,7 +27,10 @@ pub(crate) fn variables(sandbox: &Sandbox, sudo_home: Option<&Path>) -> BTreeMap
         CLIENT_ONLY.iter().any(|own| name == own)
             || (sudo_home.is_none() && name.as_encoded_bytes().starts_with(b"SUDO_"))
     };
-    let mut variables = Variables::from_iter(std::env::vars_os().filter(|(name, _)| !is_foreign(name)));
+    let mut variables: Variables = std::env::vars_os()
+        .filter(|(name, _)| !is_foreign(name))
+        .into_iter()
+        .collect();
     let mut set = |name: &str, value: OsString| variables.insert(name.into(), value);
     // The image's /etc/passwd doesn't know the user.
     if let Some(home) = sudo_home.map(Path::to_owned).or_else(std::env::home_dir) {
@@ -56,7 +59,10 @@ pub(crate) fn changed_kubeconfigs(sudo_home: Option<&Path>) -> Vec<PathBuf> {
 /// Returns the kubeconfig files that commands read.
 pub(crate) fn kubeconfigs(sudo_home: Option<&Path>) -> Vec<PathBuf> {
     let named = std::env::var_os("KUBECONFIG").unwrap_or_default();
-    let mut files = Vec::from_iter(std::env::split_paths(&named).filter(|path| *path != Path::new("")));
+    let mut files: Vec<_> = std::env::split_paths(&named)
+        .filter(|path| *path != Path::new(""))
+        .into_iter()
+        .collect();
     if files.is_empty() {
         let homes = sudo_home
             .map(Path::to_owned)

@@ -17,7 +17,12 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let current = maximum;
     let _stays_lower = setrlimit(Resource::Nofile, Rlimit { current, maximum });
-    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+    match arguments
+        .iter()
+        .map(String::as_str)
+        .into_iter()
+        .collect::<Vec<_>>()[..]
+    {
         ["serve", port] => {
             // The engine delivers the connections of a published port to the container's own address.
             let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port.parse()?));

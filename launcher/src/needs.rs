@@ -88,7 +88,11 @@ impl Needs {
             None if word.starts_with('-') => Some(word.get(2..)?.trim_start_matches('=')),
             None => Some(word.as_str()),
         });
-        let given = Vec::from_iter(values.chain([DEFAULT_REPORT]).map(Path::new));
+        let given: Vec<_> = values
+            .chain([DEFAULT_REPORT])
+            .map(Path::new)
+            .into_iter()
+            .collect();
         self.named().find(|path| !given.contains(&path.as_path()))
     }
 

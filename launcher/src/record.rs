@@ -223,10 +223,10 @@ pub(crate) fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 pub(crate) fn private_directory(path: &Path) -> anyhow::Result<()> {
-    let new = Vec::from_iter(
-        path.ancestors()
-            .take_while(|above| above.is_absolute() && !above.exists()),
-    );
+    let new: Vec<_> = path
+        .ancestors()
+        .take_while(|above| above.is_absolute() && !above.exists())
+        .collect();
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     created
         .and_then(|()| new.into_iter().try_for_each(disk::sync_parent))

@@ -36,7 +36,12 @@ pub(crate) fn admit(sandbox: &Sandbox, needs: &Needs, sudo_home: Option<&Path>) 
             shared.iter().any(|directory| file.starts_with(directory)),
             "the container of cluster `{name}` doesn't see {}; use a path in {}",
             file.display(),
-            Vec::from_iter(shared.iter().map(|path| path.to_string_lossy())).join(" or ")
+            shared
+                .iter()
+                .map(|path| path.to_string_lossy())
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(" or ")
         );
     }
     // The user couldn't empty a directory that the container's root has created.

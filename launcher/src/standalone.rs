@@ -25,7 +25,11 @@ const USAGE: &str = "This program runs the commands of `trireme` in a container.
 /// # Errors
 /// When there is no such cluster, or the engine fails.
 pub fn run(mut arguments: Vec<OsString>) -> anyhow::Result<u8> {
-    let mut words = Vec::from_iter(arguments.iter().map(|word| word.to_string_lossy().into_owned()));
+    let mut words: Vec<_> = arguments
+        .iter()
+        .map(|word| word.to_string_lossy().into_owned())
+        .into_iter()
+        .collect();
     if words.iter().take(2).eq(container::HELPER) {
         return helper::run(&words[2..]).map(|()| 0);
     }
@@ -53,7 +57,12 @@ pub fn run(mut arguments: Vec<OsString>) -> anyhow::Result<u8> {
     };
     // The parser itself opens the files of these flags.
     let parsed = ["--config", "--cni"].map(|flag| option(&words, &[flag]).map(PathBuf::from));
-    let parsed = Vec::from_iter(parsed.into_iter().flatten().filter(|file| file.is_file()));
+    let parsed: Vec<_> = parsed
+        .into_iter()
+        .flatten()
+        .filter(|file| file.is_file())
+        .into_iter()
+        .collect();
     let mut session = Session::begin(&name, new, &Needs::default(), VERSION, None)?;
     let code = session.ask(arguments.clone(), parsed).and_then(|needs| {
         ensure!(
@@ -183,7 +192,7 @@ mod tests {
             ("ssh -- mkdir -p a", None),
             ("chaos run --probe a", None),
         ] {
-            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            let words: Vec<_> = line.split(' ').map(str::to_owned).into_iter().collect();
             assert_eq!(option(&words, &["-p", "--profile"]).as_deref(), name, "{line}");
         }
     }

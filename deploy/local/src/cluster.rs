@@ -425,7 +425,7 @@ impl Cluster {
         anyhow!(
             "failed to wait for {what}: {}{}",
             explain(error),
-            String::from_iter(logs)
+            logs.into_iter().collect::<String>()
         )
     }
 

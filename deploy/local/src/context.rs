@@ -162,11 +162,11 @@ pub fn clusters_of_root(path: &Path) -> anyhow::Result<Vec<String>> {
         .iter()
         .filter(|context| kubeconfig::read_context(path, context).is_ok_and(|entry| is_local(&entry.server)));
     let names = local_contexts.filter_map(|context| profile::name_in_context(context));
-    Ok(Vec::from_iter(
-        names
-            .filter(|name| profile::check_name(name).is_ok())
-            .map(str::to_owned),
-    ))
+    Ok(names
+        .filter(|name| profile::check_name(name).is_ok())
+        .map(str::to_owned)
+        .into_iter()
+        .collect::<Vec<_>>())
 }
 
 pub fn taken(name: &str) -> String {

@@ -61,7 +61,10 @@ fn running_servers(cluster: &Cluster) -> anyhow::Result<Vec<&Machine>> {
     cluster::require_root(&profile.name)?;
     cluster.ensure_serving()?;
     let servers = profile.servers.iter();
-    let running = Vec::from_iter(servers.filter(|server| cluster.processes.find(&server.name).is_some()));
+    let running: Vec<_> = servers
+        .filter(|server| cluster.processes.find(&server.name).is_some())
+        .into_iter()
+        .collect();
     ensure!(
         !running.is_empty(),
         "no server runs; run `trireme start -p {}`",

@@ -215,7 +215,7 @@ mod tests {
         let states = BTreeMap::new();
         let nodes = Node::all(&profile, &states);
         assert_eq!(
-            Vec::from_iter(nodes.iter().map(Node::role_text)),
+            nodes.iter().map(Node::role_text).into_iter().collect::<Vec<_>>(),
             [
                 "node",
                 "2 simulated in zone-1",

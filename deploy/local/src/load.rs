@@ -76,13 +76,15 @@ pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
         let entries = images
             .iter()
             .map(|((name, digest), nodes)| json!({"name": name, "digest": digest, "nodes": nodes}));
-        return print_json(&Vec::from_iter(entries));
+        return print_json(&entries.into_iter().collect::<Vec<_>>());
     }
     if !is_for_person() {
         let pairs = images
             .iter()
             .flat_map(|((name, _), nodes)| nodes.iter().map(move |node| (node, name)));
-        BTreeSet::from_iter(pairs)
+        pairs
+            .into_iter()
+            .collect::<BTreeSet<_>>()
             .iter()
             .for_each(|(node, name)| println!("{node:<20} {name}"));
         return Ok(());

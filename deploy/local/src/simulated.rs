@@ -63,7 +63,10 @@ impl Cluster {
     }
 
     pub fn nodes(&self) -> Vec<String> {
-        Vec::from_iter((1..=self.settings.nodes).map(|number| format!("{}-{number}", self.name)))
+        (1..=self.settings.nodes)
+            .map(|number| format!("{}-{number}", self.name))
+            .into_iter()
+            .collect()
     }
 
     pub fn processes(&self) -> Processes {

@@ -169,15 +169,18 @@ impl SnapshotStore {
         let sources = entries
             .filter(|path| path.exists())
             .chain([source.join(self.description)]);
-        let paths = Vec::from_iter(
-            sources
-                .chain([target.clone()])
-                .map(|path| path.to_string_lossy().into_owned()),
-        );
+        let paths: Vec<_> = sources
+            .chain([target.clone()])
+            .map(|path| path.to_string_lossy().into_owned())
+            .into_iter()
+            .collect();
         // One `cp` copies all entries, because hard links join them. It keeps holes and whiteouts.
         // With `--archive` alone, it would lose extended attributes without a word.
         let flags = ["--archive", "--preserve=xattr", "--reflink=auto", "--"];
-        let arguments = Vec::from_iter(flags.into_iter().chain(paths.iter().map(String::as_str)));
+        let arguments: Vec<_> = flags
+            .into_iter()
+            .chain(paths.iter().map(String::as_str))
+            .collect();
         let copied =
             command::run("cp", &arguments).and_then(|_| Ok(rustix::fs::syncfs(File::open(&target)?)?));
         if copied.is_err() {

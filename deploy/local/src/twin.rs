@@ -55,13 +55,13 @@ pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
         .unwrap_or(u8::MAX)
         .min(profile::MAX_NODES);
     options.nodes = options.nodes.or((nodes > 0).then_some(nodes));
-    let regions = BTreeSet::from_iter(
-        file.machines
-            .iter()
-            .flat_map(|machine| values(&machine.flags, "region")),
-    );
+    let regions: BTreeSet<_> = file
+        .machines
+        .iter()
+        .flat_map(|machine| values(&machine.flags, "region"))
+        .collect();
     if options.regions.is_none() && regions.len() > 1 {
-        let names = regions::Names::parse(&Vec::from_iter(regions).join(","));
+        let names = regions::Names::parse(&regions.into_iter().collect::<Vec<_>>().join(","));
         options.regions = Some(names.context("the machines' regions")?);
     }
     options.dual_stack |= values(&file.servers, "pod-cidr").any(|ranges| ranges.contains(':'));
@@ -132,7 +132,7 @@ async fn await_report(client: &kube::Client, name: &str) -> anyhow::Result<()> {
 /// A twin's nodes have registered before they get the settings.
 async fn register(client: &kube::Client, name: &str, flags: &Flags) -> anyhow::Result<()> {
     let taints = values(flags, "register-with-taints").flat_map(|taints| taints.split(','));
-    let taints = node_taints(&Vec::from_iter(taints)).context("register-with-taints")?;
+    let taints = node_taints(&taints.into_iter().collect::<Vec<_>>()).context("register-with-taints")?;
     let nodes: Api<Node> = Api::all(client.clone());
     loop {
         let present = with_retries(|| nodes.get(name)).await?;
@@ -172,7 +172,7 @@ pub fn adapt(file: &ClusterFile, profile: &Profile) -> ClusterFile {
     if !left_out.is_empty() {
         println!(
             "a local cluster leaves out: {}",
-            Vec::from_iter(left_out).join(", ")
+            left_out.into_iter().collect::<Vec<_>>().join(", ")
         );
     }
     if values(&file.servers, "cni").any(|cni| cni == "wireguard") {
@@ -214,10 +214,13 @@ fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<St
     if !own.any(|machine| file.machines.iter().any(|listed| listed.name == machine.name)) {
         let servers = twin.with_role(Role::Server).zip(&profile.servers);
         let pairs = servers.chain(twin.with_role(Role::Node).zip(&profile.nodes));
-        twin.machines = Vec::from_iter(pairs.map(|(listed, machine)| ListedMachine {
-            name: machine.name.clone(),
-            ..listed.clone()
-        }));
+        twin.machines = pairs
+            .map(|(listed, machine)| ListedMachine {
+                name: machine.name.clone(),
+                ..listed.clone()
+            })
+            .into_iter()
+            .collect();
     }
     if profile.upstream_timings {
         let flag = |(key, value): (&str, &str)| (key.to_owned(), vec![format!("--{key}={value}")]);
@@ -316,8 +319,14 @@ mod tests {
             Profile::parse(r#"{"version":2,"name":"b","slot":7,"nodes":[{"name":"b-1","number":1}]}"#)
                 .expect("a profile");
         let (twin, left_out) = translate(&file, &profile);
-        assert_eq!(Vec::from_iter(left_out), ["tracing-config-file", "virtual-ip"]);
-        assert_eq!(Vec::from_iter(twin.servers.keys()), ["anonymous-auth", "disable"]);
+        assert_eq!(
+            left_out.into_iter().collect::<Vec<_>>(),
+            ["tracing-config-file", "virtual-ip"]
+        );
+        assert_eq!(
+            twin.servers.keys().collect::<Vec<_>>(),
+            ["anonymous-auth", "disable"]
+        );
         std::assert_matches!(&twin.machines[..], [only] if only.name == "b-1" && only.flags.contains_key("max-pods"));
     }
 }

@@ -4,9 +4,9 @@ use crate::address::Address;
 use crate::message::{Attribute, Attributes, Request};
 use ipnet::IpNet;
 use linux_raw_sys::netlink::{
-    IFLA_ADDRESS, IFLA_BRPORT_MODE, IFLA_EXT_MASK, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND,
-    IFLA_INFO_SLAVE_DATA, IFLA_LINKINFO, IFLA_MASTER, IFLA_MTU, IFLA_VXLAN_ID, IFLA_VXLAN_LEARNING,
-    IFLA_VXLAN_LOCAL, IFLA_VXLAN_PORT, RTEXT_FILTER_SKIP_STATS, RTM_DELLINK, RTM_GETLINK, RTM_NEWLINK,
+    IFLA_ADDRESS, IFLA_EXT_MASK, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_LINKINFO, IFLA_MASTER,
+    IFLA_MTU, IFLA_VXLAN_ID, IFLA_VXLAN_LEARNING, IFLA_VXLAN_LOCAL, IFLA_VXLAN_PORT, RTEXT_FILTER_SKIP_STATS,
+    RTM_DELLINK, RTM_GETLINK, RTM_NEWLINK,
 };
 use std::net::Ipv4Addr;
 use std::{fmt, io};
@@ -52,8 +52,6 @@ pub enum LinkSetting {
     Up,
     Mtu(u32),
     Master(String),
-    /// Lets a bridge send a frame back through the port that it came from.
-    Hairpin,
 }
 
 impl Link {
@@ -122,11 +120,6 @@ impl LinkSetting {
             Self::Up => (IFF_UP, Vec::new()),
             Self::Mtu(mtu) => (0, vec![Attribute::number(IFLA_MTU as u16, *mtu)]),
             Self::Master(bridge) => (0, vec![Attribute::number(IFLA_MASTER as u16, index_of(bridge)?)]),
-            Self::Hairpin => {
-                let mode = Attribute::Bytes(IFLA_BRPORT_MODE as u16, vec![1]);
-                let port = Attribute::Nested(IFLA_INFO_SLAVE_DATA as u16, vec![mode]);
-                (0, vec![Attribute::Nested(IFLA_LINKINFO as u16, vec![port])])
-            }
         };
         Ok(request(RTM_NEWLINK as u16, index_of(name)?, flags, attributes))
     }
@@ -170,7 +163,6 @@ impl fmt::Display for LinkSetting {
             Self::Up => f.write_str("up"),
             Self::Mtu(mtu) => write!(f, "mtu {mtu}"),
             Self::Master(bridge) => write!(f, "master {bridge}"),
-            Self::Hairpin => f.write_str("type bridge_slave hairpin on"),
         }
     }
 }

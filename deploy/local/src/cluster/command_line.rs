@@ -210,13 +210,19 @@ mod tests {
     fn only_machines_with_a_runtime_get_its_handlers() {
         let lines = lines(r#""version":1,"runtime_handlers":["crun"]"#);
         let has_handler = lines.iter().map(|line| line.ends_with(" --runtime-handler crun"));
-        assert_eq!(Vec::from_iter(has_handler), [false, true]);
+        assert_eq!(has_handler.into_iter().collect::<Vec<_>>(), [false, true]);
     }
 
     #[test]
     fn api_faults_go_to_the_server_and_a_size_to_the_nodes() {
         let lines = lines(r#""version":5,"api_faults":true,"node_size":{"cpus":2,"memory_mib":1024}"#);
-        let have = |flags: &str| Vec::from_iter(lines.iter().map(|line| line.contains(flags)));
+        let have = |flags: &str| {
+            lines
+                .iter()
+                .map(|line| line.contains(flags))
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(have(" --api-faults"), [true, false]);
         assert_eq!(have(" --node-cpus=2 --node-memory-mib=1024"), [false, true]);
     }
@@ -224,7 +230,13 @@ mod tests {
     #[test]
     fn upstream_timings_go_to_the_server_and_to_the_nodes() {
         let lines = lines(r#""version":5,"upstream_timings":true"#);
-        let have = |flag: &str| Vec::from_iter(lines.iter().map(|line| line.contains(flag)));
+        let have = |flag: &str| {
+            lines
+                .iter()
+                .map(|line| line.contains(flag))
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(have(" --node-monitor-grace-period=50s"), [true, false]);
         assert_eq!(have(" --node-lease-duration-seconds=40"), [false, true]);
     }

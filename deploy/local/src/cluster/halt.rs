@@ -49,7 +49,10 @@ impl Cluster {
         machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
         // Stop the nodes first, because they report to the control plane while they shut down.
         for roles in [[Role::Simulator, Role::Node], [Role::Server, Role::Store]] {
-            let machines = Vec::from_iter(roles.into_iter().flat_map(|role| self.profile.all_of(role)));
+            let machines: Vec<_> = roles
+                .into_iter()
+                .flat_map(|role| self.profile.all_of(role))
+                .collect();
             // Signal them all at once. Otherwise the grace periods of the nodes would add up, and the last
             // servers would wait for a quorum that is gone.
             for machine in &machines {

@@ -56,7 +56,10 @@ pub async fn remove_node(profile_name: &str, name: &str, deletes_volumes: bool) 
 /// The directories tell, and not the API, which may have lost the PV of a retained volume.
 fn ensure_no_volumes(directory: &Path, node: &str) -> anyhow::Result<()> {
     let entries = files::entries(directory)?;
-    let mut names = Vec::from_iter(entries.iter().filter_map(|entry| entry.file_name()?.to_str()));
+    let mut names: Vec<_> = entries
+        .iter()
+        .filter_map(|entry| entry.file_name()?.to_str())
+        .collect();
     names.retain(|name| name.starts_with("pvc-"));
     ensure!(
         names.is_empty(),
@@ -124,7 +127,10 @@ impl Cluster {
         let (overview, _) = Overview::for_control_plane(&self.access()?).await;
         let is_here = |endpoint: &str| endpoint.starts_with(&format!("{}:", address(server)));
         let voters = overview.store.iter().filter(|member| !member.learner);
-        let voters = Vec::from_iter(voters.map(|member| (is_here(&member.endpoint), member.healthy)));
+        let voters: Vec<_> = voters
+            .map(|member| (is_here(&member.endpoint), member.healthy))
+            .into_iter()
+            .collect();
         // During a move of the store, the profile may name a member that the server doesn't have yet.
         let has_member = overview.store.iter().any(|member| is_here(&member.endpoint));
         if has_member && !keeps_quorum(&voters) {
@@ -148,7 +154,10 @@ impl Cluster {
             let mut words = machine::entrance(profile, other);
             let program = self.program.to_string_lossy();
             words.extend(["--", &program, "remove", "--server", "--force", &server.name].map(str::to_owned));
-            command::run("nsenter", &Vec::from_iter(words.iter().map(String::as_str)))?;
+            command::run(
+                "nsenter",
+                &words.iter().map(String::as_str).into_iter().collect::<Vec<_>>(),
+            )?;
         }
         Ok(())
     }
@@ -166,7 +175,12 @@ fn keeps_quorum(voters: &[(bool, bool)]) -> bool {
     let has_majority = |voters: &[(bool, bool)]| {
         2 * voters.iter().filter(|(_, is_healthy)| *is_healthy).count() > voters.len()
     };
-    let staying = Vec::from_iter(voters.iter().copied().filter(|(leaves, _)| !leaves));
+    let staying: Vec<_> = voters
+        .iter()
+        .copied()
+        .filter(|(leaves, _)| !leaves)
+        .into_iter()
+        .collect();
     has_majority(voters) && has_majority(&staying)
 }
 

@@ -196,7 +196,11 @@ impl Cluster {
         .map_err(|error| {
             let simulators = self.profile.simulators.iter();
             let ended = simulators.filter(|simulator| self.processes.find(&simulator.name).is_none());
-            self.failed_wait("the simulated nodes", &error, &Vec::from_iter(ended))
+            self.failed_wait(
+                "the simulated nodes",
+                &error,
+                &ended.into_iter().collect::<Vec<_>>(),
+            )
         })
     }
 }

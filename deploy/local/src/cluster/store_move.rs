@@ -36,7 +36,13 @@ impl Cluster {
     async fn add_store_machines(&mut self) -> anyhow::Result<()> {
         self.profile
             .grow(Role::Store, u8::try_from(self.profile.servers.len())?)?;
-        let new = Vec::from_iter(self.profile.stores.iter().filter(|store| !self.is_made(store)));
+        let new: Vec<_> = self
+            .profile
+            .stores
+            .iter()
+            .filter(|store| !self.is_made(store))
+            .into_iter()
+            .collect();
         if new.is_empty() {
             return Ok(());
         }
@@ -55,7 +61,15 @@ impl Cluster {
             let mut urls = members.iter().flat_map(|member| &member.peer_ur_ls);
             self.is_made(machine) && !urls.any(|url| url.contains(&peer))
         };
-        for machine in Vec::from_iter(self.profile.stores.iter().filter(is_retired).cloned()) {
+        for machine in self
+            .profile
+            .stores
+            .iter()
+            .filter(is_retired)
+            .cloned()
+            .into_iter()
+            .collect::<Vec<_>>()
+        {
             self.halt_machine(&machine).await?;
             self.forget_machine(&machine)?;
             self.profile.stores.retain(|other| *other != machine);

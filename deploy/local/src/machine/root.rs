@@ -70,13 +70,12 @@ pub fn enter(root: &Path) -> anyhow::Result<()> {
         .into_iter()
         .filter_map(std::env::var_os)
         .map(PathBuf::from);
-    let mut shared = Vec::from_iter(
-        SHARED
-            .map(PathBuf::from)
-            .into_iter()
-            .chain(user_directories)
-            .flat_map(fs::canonicalize),
-    );
+    let mut shared: Vec<_> = SHARED
+        .map(PathBuf::from)
+        .into_iter()
+        .chain(user_directories)
+        .flat_map(fs::canonicalize)
+        .collect();
     shared.retain(|path| path != Path::new("/"));
     shared.sort();
     shared.dedup_by(|later, earlier| later.starts_with(earlier));
@@ -177,8 +176,13 @@ impl<'a> Root<'a> {
             return Ok(());
         }
         // What the user can't list, or what isn't a directory, is shown as it is.
-        let entries =
-            fs::read_dir(path).map(|entries| Vec::from_iter(entries.flatten().take(MAX_ENTRIES + 1)));
+        let entries = fs::read_dir(path).map(|entries| {
+            entries
+                .flatten()
+                .take(MAX_ENTRIES + 1)
+                .into_iter()
+                .collect::<Vec<_>>()
+        });
         match entries {
             Ok(entries) if entries.len() <= MAX_ENTRIES => {
                 fs::create_dir_all(self.inside(path))?;

@@ -63,7 +63,7 @@ impl View {
     pub fn stat(&self, path: &Path) -> anyhow::Result<Option<Stat>> {
         let script = "[ ! -e \"$0\" ] || stat -L -c '%d %i %f' \"$0\"";
         let text = self.script(script, &[path.as_os_str()], Stdio::null(), Stdio::piped())?;
-        let [device, inode, mode] = Vec::from_iter(text.split_whitespace())[..] else {
+        let [device, inode, mode] = text.split_whitespace().collect::<Vec<_>>()[..] else {
             return Ok(None);
         };
         Ok(Some(Stat {

@@ -74,7 +74,10 @@ fn command(words: Vec<OsString>) -> String {
     let groups = ["chaos", "fault", "image", "node", "profile", "snapshot", "store"];
     let depth = 1 + usize::from(words.first().is_some_and(|word| groups.contains(word)));
     let names = words.into_iter().take(depth);
-    Vec::from_iter(names.take_while(|word| !word.starts_with('-'))).join(" ")
+    names
+        .take_while(|word| !word.starts_with('-'))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]

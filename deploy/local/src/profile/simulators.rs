@@ -105,7 +105,12 @@ mod tests {
         let mut profile = profile();
         for (count, expected) in [(2, &[1, 1][..]), (1000, &[334, 333, 333]), (1, &[1, 0, 0])] {
             profile.simulate(count, true).unwrap();
-            let shares = Vec::from_iter(profile.simulators.iter().map(|machine| profile.share_of(machine)));
+            let shares: Vec<_> = profile
+                .simulators
+                .iter()
+                .map(|machine| profile.share_of(machine))
+                .into_iter()
+                .collect();
             assert_eq!(shares, expected);
         }
         assert!(profile.names_simulated_node("blue-sim-3-17"));

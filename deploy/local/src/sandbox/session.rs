@@ -117,7 +117,11 @@ fn open(sandbox: &Sandbox, needs: &Needs) -> anyhow::Result<()> {
     if supervisor::read_line(&mut child)? != wire::READY {
         child.wait()?;
         let log = files::read(&sandbox.log())?;
-        let said = Vec::from_iter(log.lines().map(|line| line.trim_start_matches("trireme: ")));
+        let said: Vec<_> = log
+            .lines()
+            .map(|line| line.trim_start_matches("trireme: "))
+            .into_iter()
+            .collect();
         bail!(
             "failed to start the user namespace of cluster `{}`: {}",
             sandbox.name,

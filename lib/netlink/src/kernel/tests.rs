@@ -104,7 +104,6 @@ fn devices() -> Vec<Change> {
         Change::SetLink("vx".into(), LinkSetting::Mtu(1350)),
         Change::AddLink("cni0".into(), LinkKind::Bridge),
         Change::SetLink("port".into(), LinkSetting::Master("cni0".into())),
-        Change::SetLink("port".into(), LinkSetting::Hairpin),
     ]
 }
 
@@ -196,7 +195,7 @@ fn shown() -> Vec<String> {
         let info = &link["linkinfo"];
         let is_up = link["flags"].as_array().unwrap().contains(&json!("UP"));
         let vxlan = (info["info_kind"] == "vxlan").then_some([&info["info_data"], &link["address"]]);
-        let port = [&link["master"], &info["info_slave_data"]["hairpin"]];
+        let port = &link["master"];
         json!([link["ifname"], link["mtu"], is_up, info["info_kind"], vxlan, port]).to_string()
     };
     let others = sh("ip -oneline address | sed 's/[0-9]\\{3\\}sec//g'

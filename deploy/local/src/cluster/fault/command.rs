@@ -80,7 +80,7 @@ async fn inject(adapter: &Adapter, fault: Fault, machines: &[String]) -> anyhow:
         bail!("{reason}");
     }
     let index = |name: &String| layout.machines.iter().position(|machine| machine.name == *name);
-    let victims = Vec::from_iter(machines.iter().filter_map(index));
+    let victims: Vec<_> = machines.iter().filter_map(index).collect();
     if let Fault::Partition | Fault::OneWay | Fault::Bridge = fault {
         let effects = fault.effects(&[victims], layout, 0)?;
         return change_links(&adapter.cluster, |links| links.add(inventory, &effects)).await;
