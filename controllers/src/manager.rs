@@ -163,7 +163,7 @@ impl Drop for StandByOnDrop {
 
 /// Runs all controllers until dropped. Each begins when its own caches are [ready](Informers::ready).
 async fn work(runners: &[Arc<Runner>], informers: &Informers, fence: Fence, refreshes: bool) {
-    let names: Vec<_> = runners.iter().map(|runner| runner.name()).into_iter().collect();
+    let names: Vec<_> = runners.iter().map(|runner| runner.name()).collect();
     let ready = informers.ready(&names, refreshes);
     let tasks = runners.iter().zip(ready).map(|(runner, ready)| {
         let runner = Arc::clone(runner);

@@ -225,11 +225,7 @@ pub fn job(
         copy.push(path);
         copy
     };
-    let absolute: Vec<_> = paths
-        .iter()
-        .filter(|path| path.is_absolute())
-        .into_iter()
-        .collect();
+    let absolute: Vec<_> = paths.iter().filter(|path| path.is_absolute()).collect();
     for path in &absolute {
         // Only the first use is on this machine: `cp /a /a` copies to a node.
         arguments.iter_mut().find_map(|argument| {
@@ -295,13 +291,8 @@ mod tests {
             ("apply -f/a", "/a", "apply -f/r/a"),
             ("backup save a", "a", "backup save a"),
         ] {
-            let words = |line: &str| {
-                line.split(' ')
-                    .map(OsString::from)
-                    .into_iter()
-                    .collect::<Vec<_>>()
-            };
-            let paths: Vec<_> = paths.split(' ').map(PathBuf::from).into_iter().collect();
+            let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+            let paths: Vec<_> = paths.split(' ').map(PathBuf::from).collect();
             let job = job(Path::new("/r"), words(typed), Variables::new(), &paths).unwrap();
             assert_eq!(job.arguments, words(changed));
         }
@@ -349,10 +340,7 @@ mod tests {
             }
             copies.collect(&mut &replies(&names.map(path))[..], code).unwrap();
             let listed = |name| crate::record::entries(&path(name)).unwrap();
-            assert_eq!(
-                listed(""),
-                expected.iter().copied().map(path).into_iter().collect::<Vec<_>>()
-            );
+            assert_eq!(listed(""), expected.iter().copied().map(path).collect::<Vec<_>>());
             assert_eq!(listed("r"), [path("r/junit.xml")]);
         }
     }

@@ -29,7 +29,6 @@ pub(crate) fn variables(sandbox: &Sandbox, sudo_home: Option<&Path>) -> BTreeMap
     };
     let mut variables: Variables = std::env::vars_os()
         .filter(|(name, _)| !is_foreign(name))
-        .into_iter()
         .collect();
     let mut set = |name: &str, value: OsString| variables.insert(name.into(), value);
     // The image's /etc/passwd doesn't know the user.
@@ -61,7 +60,6 @@ pub(crate) fn kubeconfigs(sudo_home: Option<&Path>) -> Vec<PathBuf> {
     let named = std::env::var_os("KUBECONFIG").unwrap_or_default();
     let mut files: Vec<_> = std::env::split_paths(&named)
         .filter(|path| *path != Path::new(""))
-        .into_iter()
         .collect();
     if files.is_empty() {
         let homes = sudo_home

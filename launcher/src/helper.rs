@@ -17,12 +17,7 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let current = maximum;
     let _stays_lower = setrlimit(Resource::Nofile, Rlimit { current, maximum });
-    match arguments
-        .iter()
-        .map(String::as_str)
-        .into_iter()
-        .collect::<Vec<_>>()[..]
-    {
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve", port] => {
             // The engine delivers the connections of a published port to the container's own address.
             let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port.parse()?));

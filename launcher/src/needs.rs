@@ -88,11 +88,7 @@ impl Needs {
             None if word.starts_with('-') => Some(word.get(2..)?.trim_start_matches('=')),
             None => Some(word.as_str()),
         });
-        let given: Vec<_> = values
-            .chain([DEFAULT_REPORT])
-            .map(Path::new)
-            .into_iter()
-            .collect();
+        let given: Vec<_> = values.chain([DEFAULT_REPORT]).map(Path::new).collect();
         self.named().find(|path| !given.contains(&path.as_path()))
     }
 

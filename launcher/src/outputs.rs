@@ -164,7 +164,7 @@ mod tests {
     use super::{CommandLine, OsString, PathBuf, REPORTS, Role, SWITCHES};
 
     fn outputs(line: &str) -> Vec<(PathBuf, Role)> {
-        let words: Vec<_> = line.split(' ').map(OsString::from).into_iter().collect();
+        let words: Vec<_> = line.split(' ').map(OsString::from).collect();
         CommandLine::new(&words).outputs(Some("up.yaml".into()))
     }
 
@@ -205,7 +205,7 @@ mod tests {
             ("kvstore snapshot restore --skip-hash-check a", true),
             ("kvstore snapshot restore --help", false),
         ] {
-            let words: Vec<_> = line.split(' ').map(OsString::from).into_iter().collect();
+            let words: Vec<_> = line.split(' ').map(OsString::from).collect();
             assert_eq!(CommandLine::new(&words).creates_directory(), creates, "{line}");
         }
     }

@@ -202,7 +202,7 @@ impl Session {
         if let Some(path) = environment::defaults().filter(is_setting) {
             copies::send(attendant, &path)?;
         }
-        let mut paths: Vec<_> = needs.named().cloned().into_iter().collect();
+        let mut paths: Vec<_> = needs.named().cloned().collect();
         // The store has a parser of its own, which tells no paths.
         let snapshot = line.operands_of("kvstore snapshot save").unwrap_or_default();
         paths.extend(snapshot.iter().map(PathBuf::from));
@@ -231,7 +231,7 @@ impl Session {
             takes_input.then_some("--interactive"),
             has_terminal.then_some("--tty"),
         ];
-        let options: Vec<_> = options.into_iter().flatten().into_iter().collect();
+        let options: Vec<_> = options.into_iter().flatten().collect();
         let command = container::exec(&self.sandbox, &options, &["run", &self.attendant.id])?;
         let mut command = tokio::process::Command::from(command);
         command.stdout(output.try_clone_to_owned()?).stdin(Stdio::null());

@@ -39,7 +39,6 @@ pub(crate) fn admit(sandbox: &Sandbox, needs: &Needs, sudo_home: Option<&Path>) 
             shared
                 .iter()
                 .map(|path| path.to_string_lossy())
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(" or ")
         );

@@ -28,7 +28,6 @@ pub fn run(mut arguments: Vec<OsString>) -> anyhow::Result<u8> {
     let mut words: Vec<_> = arguments
         .iter()
         .map(|word| word.to_string_lossy().into_owned())
-        .into_iter()
         .collect();
     if words.iter().take(2).eq(container::HELPER) {
         return helper::run(&words[2..]).map(|()| 0);
@@ -61,7 +60,6 @@ pub fn run(mut arguments: Vec<OsString>) -> anyhow::Result<u8> {
         .into_iter()
         .flatten()
         .filter(|file| file.is_file())
-        .into_iter()
         .collect();
     let mut session = Session::begin(&name, new, &Needs::default(), VERSION, None)?;
     let code = session.ask(arguments.clone(), parsed).and_then(|needs| {
@@ -192,7 +190,7 @@ mod tests {
             ("ssh -- mkdir -p a", None),
             ("chaos run --probe a", None),
         ] {
-            let words: Vec<_> = line.split(' ').map(str::to_owned).into_iter().collect();
+            let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
             assert_eq!(option(&words, &["-p", "--profile"]).as_deref(), name, "{line}");
         }
     }

@@ -18,7 +18,6 @@ fn every_guard_links_to_a_test_that_exists() {
     let rows: Vec<_> = page
         .lines()
         .filter(|line| line.starts_with("| CVE-") || line.starts_with("| GHSA-"))
-        .into_iter()
         .collect();
     assert!(!rows.is_empty());
     let mut missing = Vec::new();

@@ -149,12 +149,7 @@ impl Notices {
     }
 
     fn render(&self) -> anyhow::Result<String> {
-        let mut sections: Vec<_> = self
-            .0
-            .iter()
-            .map(|(text, works)| (works, text))
-            .into_iter()
-            .collect();
+        let mut sections: Vec<_> = self.0.iter().map(|(text, works)| (works, text)).collect();
         sections.sort_unstable();
         let rule = "=".repeat(80);
         let mut page = INTRODUCTION.to_owned();

@@ -121,21 +121,19 @@ pub(crate) fn backends(ingress: &Value) -> impl Iterator<Item = IngressServiceBa
 /// Returns the claims of a pod, including those of its ephemeral volumes.
 pub(crate) fn claims(pod: &Value) -> Vec<Reference> {
     let metadata = metadata(pod);
-    let names =
-        Pod::new(pod)
-            .spec()
-            .volumes()
-            .iter()
-            .filter_map(|volume| match volume.ephemeral().is_set() {
-                true => Some(format!("{}-{}", metadata.name(), volume.name())),
-                false => Some(
-                    volume
-                        .persistent_volume_claim()
-                        .present()?
-                        .claim_name()
-                        .to_owned(),
-                ),
-            });
+    let names = Pod::new(pod).spec().volumes().iter().filter_map(|volume| {
+        if volume.ephemeral().is_set() {
+            Some(format!("{}-{}", metadata.name(), volume.name()))
+        } else {
+            Some(
+                volume
+                    .persistent_volume_claim()
+                    .present()?
+                    .claim_name()
+                    .to_owned(),
+            )
+        }
+    });
     names
         .map(|name| kind::CLAIM.named(metadata.namespace(), &name))
         .collect()
@@ -155,8 +153,7 @@ impl<'a> Needs<'a> {
     fn for_pod(&mut self, namespace: &str, spec: PodSpec<'a>) {
         let map = |name| kind::CONFIG_MAP.named(namespace, name);
         let secret = |name| kind::SECRET.named(namespace, name);
-        let keys =
-            |items: List<'a, KeyToPath<'a>>| items.iter().map(KeyToPath::key).into_iter().collect::<Vec<_>>();
+        let keys = |items: List<'a, KeyToPath<'a>>| items.iter().map(KeyToPath::key).collect::<Vec<_>>();
         self.add(kind::SERVICE_ACCOUNT, namespace, spec.service_account_name());
         // Admission has already copied the priority into a pod.
         if spec.priority().is_none() {

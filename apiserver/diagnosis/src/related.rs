@@ -43,7 +43,6 @@ pub fn related(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<R
             .visible(kind, namespace)
             .filter(test)
             .map(|found| Reference::to(&found))
-            .into_iter()
             .collect::<Vec<_>>()
     };
     let is_child = |child: &Value| {

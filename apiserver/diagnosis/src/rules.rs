@@ -103,12 +103,13 @@ const MAX_DEPENDENCIES: usize = 20;
 /// its owner has got over.
 pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Finding> {
     let own = Reference::to(object);
-    let mut found = match is_deleted(object) {
-        true => pod::stranded(context, object)
+    let mut found = if is_deleted(object) {
+        pod::stranded(context, object)
             .or_else(|| general::deletion(context, object))
             .into_iter()
-            .collect::<Vec<_>>(),
-        false => for_existing(context, object, is_subject),
+            .collect::<Vec<_>>()
+    } else {
+        for_existing(context, object, is_subject)
     };
     if found.is_empty() {
         return found;

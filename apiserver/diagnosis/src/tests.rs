@@ -121,7 +121,6 @@ impl<'a> Cluster<'a> {
                 .affects
                 .iter()
                 .map(|other| other.kind.as_str())
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join("+");
             let see = one.see.map(|other| other.name);

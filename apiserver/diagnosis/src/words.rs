@@ -25,12 +25,7 @@ pub(crate) fn count(number: impl ToString, noun: &str) -> String {
 
 pub(crate) fn list(items: impl IntoIterator<Item: ToString>) -> String {
     let mut items = items.into_iter();
-    let named: Vec<_> = items
-        .by_ref()
-        .take(NAMED)
-        .map(|item| item.to_string())
-        .into_iter()
-        .collect();
+    let named: Vec<_> = items.by_ref().take(NAMED).map(|item| item.to_string()).collect();
     named.join(", ") + items.next().map_or("", |_| " and more")
 }
 

@@ -64,7 +64,7 @@ fn compare(options: &Options, timer: &Timer) -> anyhow::Result<()> {
     lock.try_lock().context("another run is under way")?;
     let is_chosen =
         |fault: &&Fault| options.only.is_empty() || options.only.iter().any(|name| name == fault.name);
-    let faults: Vec<_> = FAULTS.iter().filter(is_chosen).into_iter().collect();
+    let faults: Vec<_> = FAULTS.iter().filter(is_chosen).collect();
     let mut distributions = vec![Distribution::Trireme(&options.run.binary)];
     distributions.extend(options.kubernetes.as_deref().map(Distribution::Kubernetes));
     let sides = distributions.iter().map(|distribution| distribution.describe());
@@ -132,13 +132,8 @@ fn measure(cluster: &mut Cluster, fault: &Fault, timer: &Timer, logs: &Path) -> 
     let failed: Vec<_> = requests
         .iter()
         .filter(|request| request.outcome.is_err())
-        .into_iter()
         .collect();
-    let lines: String = failed
-        .iter()
-        .map(|request| format!("{request:?}\n"))
-        .into_iter()
-        .collect();
+    let lines: String = failed.iter().map(|request| format!("{request:?}\n")).collect();
     std::fs::write(logs.with_extension("failures"), lines)?;
     ensure!(
         !(fault.takes_machine() && failed.is_empty()),

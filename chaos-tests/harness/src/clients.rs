@@ -55,7 +55,6 @@ impl History {
             .acknowledged
             .iter()
             .map(|request| request.ended - request.began)
-            .into_iter()
             .collect();
         times.sort();
         println!(
@@ -199,7 +198,6 @@ mod tests {
             .acknowledged
             .iter()
             .map(|write| write.name.clone())
-            .into_iter()
             .collect();
         history.assert_none_lost(&stored);
         stored.pop_first();

@@ -135,7 +135,7 @@ impl Plane {
             _ => format!("apiserver --plain-store --store 127.0.0.1:{}", port + 1),
         };
         let line = format!("{role} --pki pki --listen 0.0.0.0:{port} --address {ADDRESS} --cni none");
-        let mut words: Vec<_> = tool.split_whitespace().map(OsStr::new).into_iter().collect();
+        let mut words: Vec<_> = tool.split_whitespace().map(OsStr::new).collect();
         words.push(binary.as_os_str());
         words.extend(line.split(' ').chain(flags.iter().copied()).map(OsStr::new));
         self.servers.spawn("apiserver", words[0], &words[1..])?;

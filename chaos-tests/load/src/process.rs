@@ -50,9 +50,10 @@ impl CpuTime {
             self.coarse - earlier.coarse,
         );
         let resolution = 2.0 * self.processes as f64 / TICKS_PER_SECOND;
-        match exact > 0.0 && (exact - coarse).abs() <= resolution {
-            true => exact,
-            false => coarse,
+        if exact > 0.0 && (exact - coarse).abs() <= resolution {
+            exact
+        } else {
+            coarse
         }
     }
 }

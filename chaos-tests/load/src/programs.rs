@@ -66,7 +66,7 @@ impl Programs {
             Self::Upstream { etcd, .. } => (etcd, Vec::new()),
         };
         let own = member(&port);
-        args.extend(own.flags("http", &ports.iter().map(member).into_iter().collect::<Vec<_>>()));
+        args.extend(own.flags("http", &ports.iter().map(member).collect::<Vec<_>>()));
         args.push("--quota-backend-bytes=17000000000".to_owned());
         servers.spawn(&own.name, program, args)
     }

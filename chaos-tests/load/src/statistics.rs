@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn percentiles_are_by_nearest_rank() {
-        let mut latencies: Vec<_> = (1..=101).rev().map(Duration::from_secs).into_iter().collect();
+        let mut latencies: Vec<_> = (1..=101).rev().map(Duration::from_secs).collect();
         let found = [50, 99, 100].map(|percent| percentile_ms(&mut latencies, percent));
         assert_eq!(found, [51_000.0, 100_000.0, 101_000.0]);
         assert!(percentile_ms(&mut [], 50).is_nan());

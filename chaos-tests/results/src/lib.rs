@@ -83,7 +83,7 @@ impl Results {
     pub fn medians(&self, row: &str, figure: &str) -> Option<String> {
         let medians =
             (0..self.sides.len()).filter_map(|side| median(self.values(row, side, figure).collect()));
-        let medians: Vec<_> = medians.map(number).into_iter().collect();
+        let medians: Vec<_> = medians.map(number).collect();
         (!medians.is_empty()).then(|| medians.join(" : "))
     }
 
@@ -91,7 +91,7 @@ impl Results {
     /// Returns the median and the range, as "1.20 (1.10 to 1.35)".
     pub fn ratio(&self, row: &str, figure: &str) -> Option<String> {
         let pairs = self.values(row, 0, figure).zip(self.values(row, 1, figure));
-        let ratios: Vec<_> = pairs.map(|(first, second)| first / second).into_iter().collect();
+        let ratios: Vec<_> = pairs.map(|(first, second)| first / second).collect();
         let lowest = ratios.iter().copied().reduce(f64::min)?;
         let highest = ratios.iter().copied().reduce(f64::max)?;
         let is_defined = ratios.iter().all(|ratio| ratio.is_finite());

@@ -290,7 +290,7 @@ impl Record {
         let mut numbers = Vec::new();
         let is_suspect = |series: &str| broken.iter().any(|promise| promise.starts_with(series));
         let suspects = self.backends.iter().filter(|(series, _)| is_suspect(series));
-        let suspects: Vec<_> = suspects.map(|(_, pods)| pods).into_iter().collect();
+        let suspects: Vec<_> = suspects.map(|(_, pods)| pods).collect();
         for (incident, (step, chosen)) in self.incidents.iter().zip(&self.steps) {
             if incident.without_effect.is_none() {
                 let node = incident.victims.iter().flatten().next().map(String::as_str);

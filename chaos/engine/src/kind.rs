@@ -128,5 +128,5 @@ impl FromStr for Kind {
 fn offered_names() -> String {
     // Don't suggest `wipe`: only our own tests of the store can wipe a disk.
     let offered = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Wipe);
-    offered.map(Kind::name).into_iter().collect::<Vec<_>>().join(", ")
+    offered.map(Kind::name).collect::<Vec<_>>().join(", ")
 }

@@ -236,9 +236,9 @@ impl Report {
     /// The broken promises that a repetition must break again. A broken invariant outranks the outages beside it.
     pub fn gravest(&self) -> Vec<String> {
         let broken = self.broken();
-        let invariants: Vec<_> = self.record.series_from(Source::Invariant).into_iter().collect();
+        let invariants: Vec<_> = self.record.series_from(Source::Invariant).collect();
         let is_invariant = |name: &&String| invariants.iter().any(|series| name.starts_with(&series.name));
-        let gravest: Vec<_> = broken.iter().filter(is_invariant).cloned().into_iter().collect();
+        let gravest: Vec<_> = broken.iter().filter(is_invariant).cloned().collect();
         if gravest.is_empty() { broken } else { gravest }
     }
 
@@ -260,12 +260,9 @@ impl Report {
         let broken = self
             .promises_about(Subject::Application)
             .filter(|promise| promise.outcome == Outcome::Broken);
-        let (plan, numbers) = self.record.replay(
-            &broken
-                .map(|promise| &*promise.name)
-                .into_iter()
-                .collect::<Vec<_>>(),
-        );
+        let (plan, numbers) = self
+            .record
+            .replay(&broken.map(|promise| &*promise.name).collect::<Vec<_>>());
         let gravest = self.gravest();
         let promises = self
             .promises

@@ -72,12 +72,11 @@ pub(crate) fn by_role(
     }
     let namespace = victim.0.namespace.clone();
     let is_peer = |(pod, state): &&Running<'_>| pod.namespace == namespace && selects(&selector, state);
-    let peers: Vec<_> = running.iter().filter(is_peer).into_iter().collect();
+    let peers: Vec<_> = running.iter().filter(is_peer).collect();
     let turn = peers.iter().position(|(pod, _)| *pod == victim.0)?;
     let terms: Vec<_> = selector
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
-        .into_iter()
         .collect();
     let choice = Choice::One(terms.join(","));
     Some(Step {

@@ -74,7 +74,6 @@ impl Roster {
         let states = self.lives().filter_map(|life| Some((&life.pod, life.state(at)?)));
         let mut running: Vec<_> = states
             .filter(|(_, state)| matches!(state.phase, Phase::Ready | Phase::NotReady))
-            .into_iter()
             .collect();
         running.sort_by_key(|(pod, _)| (&pod.namespace, &pod.name));
         running
@@ -87,7 +86,6 @@ impl Roster {
             .lives()
             .filter(|life| !life.pod.is_of_system())
             .filter(has_lived)
-            .into_iter()
             .collect();
         lives.sort_by_key(|life| life.states.len() == 1);
         lives.truncate(count);

@@ -31,7 +31,6 @@ impl Writers {
             let namespace = pod.split('/').next().unwrap_or_default();
             let claims: Vec<_> = written_claims(object)
                 .map(|claim| format!("{namespace}/{claim}"))
-                .into_iter()
                 .collect();
             if claims.is_empty() {
                 self.written.remove(pod);

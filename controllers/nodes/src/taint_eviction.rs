@@ -96,9 +96,10 @@ fn deadline(observed: &Observed) -> Option<Timestamp> {
         let Some(toleration) = tolerations.iter().find(|toleration| tolerates(toleration, taint)) else {
             return Some(observed.now);
         };
-        let seconds = match observed.extended.contains(toleration) {
-            true => Some(UPSTREAM_SECONDS),
-            false => toleration.toleration_seconds,
+        let seconds = if observed.extended.contains(toleration) {
+            Some(UPSTREAM_SECONDS)
+        } else {
+            toleration.toleration_seconds
         };
         let Some(mut seconds) = seconds else { continue };
         if taint.key == UNREACHABLE && (observed.is_stranded || seconds >= UPSTREAM_SECONDS) {

@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_example_has_only_valid_flags() {
-        let words: Vec<_> = EXAMPLE.split(' ').map(str::to_owned).into_iter().collect();
+        let words: Vec<_> = EXAMPLE.split(' ').map(str::to_owned).collect();
         let rest = command_line::parse(&words, &mut Settings::default()).expect("valid flags");
         assert!(rest.is_empty(), "{rest:?}");
     }

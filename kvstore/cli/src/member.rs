@@ -135,13 +135,15 @@ impl Options {
         config.quota_bytes = u64::try_from(settings.int("quota-backend-bytes")).unwrap_or(0);
         let limits = ConnectionLimits::default();
         config.client_limits = ConnectionLimits {
-            streams: match settings.is_set("max-concurrent-streams") {
-                true => u32::try_from(settings.uint("max-concurrent-streams")).unwrap_or(u32::MAX),
-                false => limits.streams,
+            streams: if settings.is_set("max-concurrent-streams") {
+                u32::try_from(settings.uint("max-concurrent-streams")).unwrap_or(u32::MAX)
+            } else {
+                limits.streams
             },
-            ping_interval: match settings.is_set("grpc-keepalive-interval") {
-                true => Some(settings.duration("grpc-keepalive-interval")).filter(|d| !d.is_zero()),
-                false => limits.ping_interval,
+            ping_interval: if settings.is_set("grpc-keepalive-interval") {
+                Some(settings.duration("grpc-keepalive-interval")).filter(|d| !d.is_zero())
+            } else {
+                limits.ping_interval
             },
             ping_timeout: settings.duration("grpc-keepalive-timeout"),
         };

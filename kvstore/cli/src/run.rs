@@ -68,9 +68,10 @@ fn gather(
     surroundings: &Surroundings,
 ) -> Result<Settings, ConfigError> {
     if let Some(word) = rest.first() {
-        return Err(ConfigError(match OTHER_COMMANDS.contains(&word.as_str()) {
-            true => format!("{word:?} is not supported: use a stock etcd for it"),
-            false => format!("{word:?} is not a valid flag"),
+        return Err(ConfigError(if OTHER_COMMANDS.contains(&word.as_str()) {
+            format!("{word:?} is not supported: use a stock etcd for it")
+        } else {
+            format!("{word:?} is not a valid flag")
         }));
     }
     let variables = &surroundings.variables;

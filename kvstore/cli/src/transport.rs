@@ -251,9 +251,10 @@ fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
             if is_cipher_suite(&name) {
                 return Ok(name);
             }
-            Err(ConfigError(match UNSOUND_SUITES.contains(&name.as_str()) {
-                true => format!("TLS cipher suite {name:?} is not supported: it is insecure"),
-                false => format!("unexpected TLS cipher suite {name:?}"),
+            Err(ConfigError(if UNSOUND_SUITES.contains(&name.as_str()) {
+                format!("TLS cipher suite {name:?} is not supported: it is insecure")
+            } else {
+                format!("unexpected TLS cipher suite {name:?}")
             }))
         })
         .collect()

@@ -245,7 +245,7 @@ impl Consensus {
                 .filter(|id| *id != self.id && responds(id))
                 .filter_map(|id| Some((metrics.replication.as_ref()?.get(&id)?.as_ref()?.index, id)))
                 .collect();
-            let mut best: Vec<_> = by_log.into_iter().rev().map(|(_, id)| id).into_iter().collect();
+            let mut best: Vec<_> = by_log.into_iter().rev().map(|(_, id)| id).collect();
             let lossy = self.contact.links.lock().with(Quality::Lossy);
             let is_full = |id| {
                 self.store

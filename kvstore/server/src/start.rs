@@ -60,9 +60,10 @@ impl Member {
         let (identity, data) = match &config.data_dir {
             DataDir::Directory(path, backend) => {
                 // A new cluster gives up the other members' copies, so this one must be sound.
-                let depth = match config.force_new_cluster {
-                    true => Depth::Whole,
-                    false => Depth::Bounded,
+                let depth = if config.force_new_cluster {
+                    Depth::Whole
+                } else {
+                    Depth::Bounded
                 };
                 let (store, contents) = backend.verify(path, config.log_dir.as_deref(), depth)?;
                 let identity = contents

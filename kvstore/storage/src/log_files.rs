@@ -196,9 +196,10 @@ impl LogDir {
         if end <= range.start {
             return None;
         }
-        range.start = match length <= SMALL_WRITE_BYTES {
-            true => end.next_multiple_of(FILL_BYTES).min(range.end).max(end),
-            false => end,
+        range.start = if length <= SMALL_WRITE_BYTES {
+            end.next_multiple_of(FILL_BYTES).min(range.end).max(end)
+        } else {
+            end
         };
         Some(end..range.start).filter(|zeros| !zeros.is_empty())
     }

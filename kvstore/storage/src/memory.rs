@@ -302,9 +302,12 @@ impl Engine for MemoryEngine {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.guarded("write a batch", |disk_state| match disk_state.take(batch) {
-            true => Ok(()),
-            false => Err(DiskError::Full),
+        self.guarded("write a batch", |disk_state| {
+            if disk_state.take(batch) {
+                Ok(())
+            } else {
+                Err(DiskError::Full)
+            }
         })
     }
 
@@ -318,9 +321,10 @@ impl Engine for MemoryEngine {
             for key in disk_state.keys_between(space, from, to) {
                 whole.delete(space, key);
             }
-            match disk_state.take(&whole) {
-                true => Ok(()),
-                false => Err(DiskError::Full),
+            if disk_state.take(&whole) {
+                Ok(())
+            } else {
+                Err(DiskError::Full)
             }
         })
     }
@@ -334,9 +338,10 @@ impl Engine for MemoryEngine {
 
     fn stage(&self, batch: &Batch) -> Result<(), StorageError> {
         self.guarded("write to the staging area", |disk_state| {
-            match disk_state.take_staged(batch) {
-                true => Ok(()),
-                false => Err(DiskError::Full),
+            if disk_state.take_staged(batch) {
+                Ok(())
+            } else {
+                Err(DiskError::Full)
             }
         })
     }

@@ -166,9 +166,10 @@ impl Pattern {
                 all.push(&text[found.clone()]);
             }
             last_end = Some(found.end);
-            from = match found.end == from {
-                true => from + text[from..].chars().next().map_or(1, char::len_utf8),
-                false => found.end,
+            from = if found.end == from {
+                from + text[from..].chars().next().map_or(1, char::len_utf8)
+            } else {
+                found.end
             };
         }
         Ok(all)

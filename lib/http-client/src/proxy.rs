@@ -209,12 +209,7 @@ fn cidr(text: &str) -> Option<IpNet> {
         part.parse()
             .map_or_else(|_| part.to_owned(), |number: u8| number.to_string())
     };
-    let address = address
-        .split('.')
-        .map(plain)
-        .into_iter()
-        .collect::<Vec<_>>()
-        .join(".");
+    let address = address.split('.').map(plain).collect::<Vec<_>>().join(".");
     IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
 }
 

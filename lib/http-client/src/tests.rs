@@ -32,7 +32,6 @@ async fn exchange(
     let given: Vec<_> = given
         .iter()
         .map(|(name, value)| (name.to_string(), value.to_string()))
-        .into_iter()
         .collect();
     let result = async {
         let dial = |_| std::future::ready(Ok(clients.lock().remove(0))).boxed();

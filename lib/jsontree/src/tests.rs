@@ -299,7 +299,6 @@ fn a_text_equals_only_its_own_tree() {
     let texts: Vec<_> = values
         .split_whitespace()
         .map(|value| format!(r#"{{"a":{value}}}"#))
-        .into_iter()
         .collect();
     for a in &texts {
         for b in &texts {

@@ -334,10 +334,13 @@ impl LeaderElection {
         // The write or a hedged copy of it may have succeeded despite the error, so the lease is read again.
         match self.requests.read().await? {
             Some(reply) if lease::is_same_term(&reply.lease, &lease) => self.lead(reply, sent_at).map(Some),
-            read => match observed.update(read.map(|reply| Arc::new(reply.lease))) {
-                true => Ok(None),
-                false => Err(failure),
-            },
+            read => {
+                if observed.update(read.map(|reply| Arc::new(reply.lease))) {
+                    Ok(None)
+                } else {
+                    Err(failure)
+                }
+            }
         }
     }
 

@@ -37,12 +37,7 @@ impl ReplacedStores {
                 return false;
             }
             known.ids.drain(..known.ids.len().saturating_sub(MAX_IDS));
-            let words: Vec<_> = known
-                .ids
-                .iter()
-                .map(|id| format!("{id:016x}"))
-                .into_iter()
-                .collect();
+            let words: Vec<_> = known.ids.iter().map(|id| format!("{id:016x}")).collect();
             known.header = HeaderValue::from_str(&words.join(" ")).ok();
             true
         });

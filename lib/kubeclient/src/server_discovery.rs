@@ -45,9 +45,12 @@ fn addresses(slice: &EndpointSlice) -> Vec<String> {
     let endpoints = slice.endpoints.iter().flatten();
     let mut servers: Vec<String> = endpoints
         .flat_map(|endpoint| &endpoint.addresses)
-        .map(|address| match address.contains(':') {
-            true => format!("[{address}]:{port}"),
-            false => format!("{address}:{port}"),
+        .map(|address| {
+            if address.contains(':') {
+                format!("[{address}]:{port}")
+            } else {
+                format!("{address}:{port}")
+            }
         })
         .collect();
     servers.sort();

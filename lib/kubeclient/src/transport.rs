@@ -179,9 +179,10 @@ impl Transport {
             AbortOnDropHandle::new(panics::spawn("API probes", prober))
         });
         self.identify(&mut parts.headers);
-        let sent = match parts.headers.contains_key(UPGRADE) {
-            true => self.upgrade(parts, body).await,
-            false => self.call(parts, body).await,
+        let sent = if parts.headers.contains_key(UPGRADE) {
+            self.upgrade(parts, body).await
+        } else {
+            self.call(parts, body).await
         };
         sent.inspect_err(|error| self.0.outage.failed(&**error))
     }
@@ -373,9 +374,10 @@ impl Transport {
     /// Leaves a connection that was too slow for a caller, unless all servers have been tried and
     /// were no better.
     fn abandon_connection(&self, channel: &Channel, connection: &Connection) {
-        let min_age = match connection.is_one_of_many {
-            true => LARGE_CLUSTER_MIN_CONNECTION_AGE,
-            false => MIN_CONNECTION_AGE,
+        let min_age = if connection.is_one_of_many {
+            LARGE_CLUSTER_MIN_CONNECTION_AGE
+        } else {
+            MIN_CONNECTION_AGE
         };
         if connection.age() >= min_age || !self.are_all_late() {
             self.leave(channel, connection);

@@ -132,14 +132,7 @@ impl FromStr for Disabled {
 
 impl fmt::Display for Disabled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            &self
-                .parts()
-                .map(Part::name)
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(","),
-        )
+        f.write_str(&self.parts().map(Part::name).collect::<Vec<_>>().join(","))
     }
 }
 

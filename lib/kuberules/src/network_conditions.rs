@@ -29,7 +29,6 @@ impl PathFaults {
             lists
                 .flat_map(|list| list.split(", "))
                 .map(str::to_owned)
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         Self {

@@ -105,10 +105,7 @@ async fn run(
         biased;
         status = &mut output => Ok(status),
         // The session stays open for a client that is gone, until the command has read that client's input.
-        () = input(subprotocol, incoming, stdin, resize) => match streams.stdin {
-            true => Ok(output.await),
-            false => Ok(Vec::new()),
-        },
+        () = input(subprotocol, incoming, stdin, resize) => if streams.stdin { Ok(output.await) } else { Ok(Vec::new()) },
     }
 }
 

@@ -181,7 +181,7 @@ impl fmt::Display for Route {
             self.metric.map(|metric| format!(" metric {metric}")),
             (self.table != MAIN_TABLE).then(|| format!(" table {}", self.table)),
         ];
-        let options: String = options.into_iter().flatten().into_iter().collect();
+        let options: String = options.into_iter().flatten().collect();
         write!(f, "{}{options} proto {}", self.destination, self.protocol)
     }
 }

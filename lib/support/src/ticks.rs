@@ -87,7 +87,6 @@ mod tests {
             times
                 .iter()
                 .map(|time| gathering.delay(at(*time)).as_millis())
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         assert_eq!(delays(&[752, 1502, 1514, 1900, 2245]), [0, 13, 0, 0, 20]);

@@ -125,9 +125,6 @@ mod tests {
             (&*spool).write_all(&vec![number; CAPACITY / 4]).unwrap();
         }
         assert_eq!(spool.state.lock().dropped, 6);
-        assert_eq!(
-            written.iter().take(4).into_iter().collect::<Vec<_>>(),
-            [0, 1, 2, 3]
-        );
+        assert_eq!(written.iter().take(4).collect::<Vec<_>>(), [0, 1, 2, 3]);
     }
 }

@@ -223,9 +223,10 @@ pub async fn keep_alive<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     loop {
-        let faults = match healed.is_cancelled() {
-            true => Faults::NONE,
-            false => draw(&world.random),
+        let faults = if healed.is_cancelled() {
+            Faults::NONE
+        } else {
+            draw(&world.random)
         };
         let process = Process::new(&world, name, faults);
         let life = tokio::spawn(start(process.client(), world.env()));

@@ -22,9 +22,10 @@ pub(crate) fn handle(api: &Api, by: &str, call: &Call) -> ApiResponse {
     if call.fence.as_deref().is_some_and(|fence| !is_current(api, fence)) {
         return error_response(&StatusError::new(409, "Conflict", "the Lease has changed hands"));
     }
-    let done = match call.name.is_empty() {
-        true => collection(api, by, call, kind),
-        false => single(api, by, call, kind),
+    let done = if call.name.is_empty() {
+        collection(api, by, call, kind)
+    } else {
+        single(api, by, call, kind)
     };
     match done {
         Ok((code, body)) => respond(code, &body),

@@ -216,7 +216,7 @@ impl State {
             let key = path.strip_prefix(&bucket)?;
             (key.starts_with(value("prefix")) && key > after).then_some((key, object))
         });
-        let page: Vec<_> = found.take(PAGE).into_iter().collect();
+        let page: Vec<_> = found.take(PAGE).collect();
         let mut text = "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>".to_owned();
         text.extend(page.iter().map(|(key, object)| {
             let (size, tag) = (object.len(), tag_of(object));

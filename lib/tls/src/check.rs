@@ -43,10 +43,11 @@ impl Conditions {
                 })
             }
         };
-        match allowed {
-            true => Ok(()),
+        if allowed {
+            Ok(())
+        } else {
             // This error makes rustls send the alert `bad_certificate`, as Go's TLS does.
-            false => Err(Error::InvalidCertificate(CertificateError::NotValidForName)),
+            Err(Error::InvalidCertificate(CertificateError::NotValidForName))
         }
     }
 }

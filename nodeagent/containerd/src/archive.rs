@@ -292,7 +292,7 @@ mod tests {
     fn a_saved_image_gets_a_manifest_and_all_its_tags() {
         let archive = Archive::from_bytes(saved(&["b/layer.tar", "packed"])).unwrap();
         let named = archive.index.named("x86_64", "").unwrap();
-        let names: Vec<_> = named.iter().map(|(name, _)| name.as_str()).into_iter().collect();
+        let names: Vec<_> = named.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["docker.io/library/a:latest", "docker.io/b/c:1"]);
         let read = |digest: &str| archive.blobs[digest].read(0, 4096).unwrap();
         let Manifest { layers, .. } = oci::parse("", &read(&named[0].1.digest)).unwrap();

@@ -259,7 +259,6 @@ mod tests {
             let named: Vec<_> = named
                 .iter()
                 .map(|(name, image)| (&**name, &*image.digest))
-                .into_iter()
                 .collect();
             assert_eq!(
                 named,

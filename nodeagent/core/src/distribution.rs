@@ -46,11 +46,7 @@ impl Distribution {
 
     /// Says how to install the packages that have these names in Debian.
     pub fn installation(self, packages: &[&str]) -> String {
-        let mut names: Vec<_> = packages
-            .iter()
-            .map(|package| self.name_of(package))
-            .into_iter()
-            .collect();
+        let mut names: Vec<_> = packages.iter().map(|package| self.name_of(package)).collect();
         names.sort_unstable();
         names.dedup();
         let command = match self.kind {

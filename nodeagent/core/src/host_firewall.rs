@@ -220,14 +220,7 @@ mod tests {
     }
 
     fn places(listing: &str) -> Vec<String> {
-        let position = |command: String| {
-            command
-                .split(' ')
-                .take(3)
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
+        let position = |command: String| command.split(' ').take(3).collect::<Vec<_>>().join(" ");
         let mut places: Vec<String> = changes(listing).into_iter().map(position).collect();
         places.dedup();
         places

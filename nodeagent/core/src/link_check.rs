@@ -126,7 +126,6 @@ mod tests {
             let lines: Vec<_> = devices
                 .split_whitespace()
                 .map(|name| format!("  {name}: 0 0"))
-                .into_iter()
                 .collect();
             let table = format!("Inter-|   Receive\n{}", lines.join("\n"));
             let found = LinkFault::find(address, [table.as_str(), addresses, routes]);

@@ -156,10 +156,9 @@ fn warning(refused: &[SocketAddr], listeners: &[SocketAddr]) -> String {
     let refused = refused
         .iter()
         .map(ToString::to_string)
-        .into_iter()
         .collect::<Vec<_>>()
         .join(", ");
-    let distinct: BTreeSet<_> = listeners.iter().map(ToString::to_string).into_iter().collect();
+    let distinct: BTreeSet<_> = listeners.iter().map(ToString::to_string).collect();
     let more = if distinct.len() > MAX_NAMED {
         " and more"
     } else {
@@ -168,7 +167,6 @@ fn warning(refused: &[SocketAddr], listeners: &[SocketAddr]) -> String {
     let seen = match distinct
         .into_iter()
         .take(MAX_NAMED)
-        .into_iter()
         .collect::<Vec<_>>()
         .join(", ")
         .as_str()
@@ -214,7 +212,7 @@ mod tests {
             let addresses = ["10.0.0.5", "fd00::5"].map(str::to_owned);
             let found = targets.for_pod(&from_value(both["pod"].take()).unwrap(), &addresses);
             assert_eq!(
-                found.iter().map(SocketAddr::port).into_iter().collect::<Vec<_>>(),
+                found.iter().map(SocketAddr::port).collect::<Vec<_>>(),
                 ports,
                 "{field}"
             );

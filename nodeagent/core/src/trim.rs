@@ -47,7 +47,7 @@ pub fn trim_node(node: Node) -> Node {
 /// Keeps what NetworkPolicies read. Two results are equal if the pods differ in nothing else.
 pub fn trim_peer(pod: &Pod) -> Pod {
     let named = container_ports(pod).filter(|port| port.name.is_some());
-    let ports: Vec<_> = named.cloned().into_iter().collect();
+    let ports: Vec<_> = named.cloned().collect();
     let container = (!ports.is_empty()).then(|| Container {
         ports: Some(ports),
         ..Container::default()

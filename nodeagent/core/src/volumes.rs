@@ -157,7 +157,6 @@ fn listed(errors: &[VolumeError]) -> String {
     errors
         .iter()
         .map(ToString::to_string)
-        .into_iter()
         .collect::<Vec<_>>()
         .join(", ")
 }

@@ -528,7 +528,7 @@ mod tests {
             queue.add(Arc::new(pod), at(0));
         }
         queue.remove("default/c1");
-        let order: Vec<_> = std::iter::from_fn(|| pop(&mut queue, 0)).into_iter().collect();
+        let order: Vec<_> = std::iter::from_fn(|| pop(&mut queue, 0)).collect();
         assert_eq!(order, ["a8", "a9", "a1", "b1", "d1", "a2", "b2", "a3"]);
     }
 }

@@ -160,7 +160,7 @@ impl Layout {
         manifest["annotations"] =
             json!({"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name});
         let path = |blob: &Value| Some(format!("blobs/{}", blob["digest"].as_str()?.replace(':', "/")));
-        let paths: Vec<_> = layers.iter().map(path).into_iter().collect();
+        let paths: Vec<_> = layers.iter().map(path).collect();
         for (file, content) in [
             ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
             ("index.json", json!({"schemaVersion": 2, "manifests": [manifest]})),

@@ -43,7 +43,7 @@ fn is_unmarked(policy: &Path) -> bool {
 
 fn command(privilege: Privilege, policy: &Path, packages: &[&str]) -> Command {
     let services = SERVICES.iter().filter(|(package, _)| packages.contains(package));
-    let services: Vec<_> = services.map(|(_, service)| *service).into_iter().collect();
+    let services: Vec<_> = services.map(|(_, service)| *service).collect();
     let mut script = privilege.command("sh");
     script.args(["-c", include_str!("apt.sh"), "apt.sh"]);
     script.arg(policy).arg(services.join(" ")).args(packages);

@@ -133,7 +133,6 @@ impl Workspace {
     pub fn filter(&self, suite: Suite) -> String {
         self.programs_in(suite)
             .map(|program| program.filter(suite))
-            .into_iter()
             .collect::<Vec<_>>()
             .join(" | ")
     }

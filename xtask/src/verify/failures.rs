@@ -37,7 +37,7 @@ fn describe(reports: &str) -> String {
             .lines()
             .take_while(|line| !line.starts_with("stack backtrace:") && !line.starts_with("note: run with"));
         let is_warning = |line: &&str| line.contains("Z  WARN ") || line.contains("Z ERROR ");
-        let mut warnings: Vec<_> = output.lines().filter(is_warning).into_iter().collect();
+        let mut warnings: Vec<_> = output.lines().filter(is_warning).collect();
         // Each machine's log is printed by itself. Its lines have the machine's name, and then the time.
         warnings.sort_by_key(|line| line.split_whitespace().nth(1));
         let last = warnings.split_off(warnings.len().saturating_sub(WARNINGS / failed.len()));

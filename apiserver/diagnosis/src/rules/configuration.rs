@@ -157,7 +157,6 @@ fn outdated(
         Some(selector) => context
             .pods(metadata(object).namespace(), &selector)?
             .take(CONTAINERS)
-            .into_iter()
             .collect::<Vec<_>>(),
         None => vec![object.clone()],
     };
@@ -177,13 +176,12 @@ fn outdated(
 }
 
 fn unexpanded(container: Container<'_>) -> Option<Finding> {
-    let variables: Vec<_> = container.env().iter().take(ITEMS).into_iter().collect();
+    let variables: Vec<_> = container.env().iter().take(ITEMS).collect();
     let words: Vec<_> = container
         .command()
         .iter()
         .chain(container.args())
         .take(ITEMS)
-        .into_iter()
         .collect();
     // An image's entrypoint or a script may expand its arguments.
     let has_no_shell =

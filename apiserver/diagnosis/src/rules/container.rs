@@ -190,12 +190,7 @@ pub(super) fn misdirected(pod: &Value, container: Container<'_>, probe: Probe<'_
             "The probe's host is the node's loopback address, not the pod's. Remove host".to_owned(),
         );
     }
-    let declared: Vec<_> = container
-        .ports()
-        .iter()
-        .map(|one| one.container_port())
-        .into_iter()
-        .collect();
+    let declared: Vec<_> = container.ports().iter().map(|one| one.container_port()).collect();
     match service::number(port, pod) {
         None => Some(format!(
             "The probe uses the port {}, but no port has that name",
@@ -218,7 +213,6 @@ fn obstacles(pod: &Value, container: Container<'_>) -> impl Iterator<Item = Stri
             .iter()
             .take(16)
             .map(|port| format!("{}/{}", port.container_port(), port.protocol()))
-            .into_iter()
             .collect::<Vec<_>>()
     };
     let own = ports(container);
@@ -238,7 +232,6 @@ fn obstacles(pod: &Value, container: Container<'_>) -> impl Iterator<Item = Stri
         .iter()
         .chain(container.args())
         .take(4)
-        .into_iter()
         .collect();
     let split = match words[..] {
         [shell, "-c", script, _] if shell.ends_with("sh") && !script.contains([' ', '$']) => Some(format!(

@@ -51,7 +51,6 @@ pub(super) fn invalid_settings(context: &Context<'_>, config_map: &Value) -> Opt
         .update(&data)
         .iter()
         .map(ToString::to_string)
-        .into_iter()
         .collect();
     mistakes.extend(
         CustomNames::parse(&data, domain)

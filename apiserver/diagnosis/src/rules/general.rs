@@ -76,7 +76,6 @@ pub(super) fn bad_condition(context: &Context<'_>, object: &Value) -> Option<Fin
     let all = conditions(object).iter().chain(nested);
     let bad: Vec<_> = all
         .filter(|one| is_bad(*one) && context.lasted(object, *one) >= grace_period)
-        .into_iter()
         .collect();
     let finding = match bad.first() {
         Some(first) => {

@@ -81,7 +81,6 @@ fn socket(pod: Pod<'_>, container: Container<'_>, said: &str) -> Option<String> 
         one.ports()
             .iter()
             .map(|port| port.container_port())
-            .into_iter()
             .collect::<Vec<_>>()
     };
     let ports = match named {

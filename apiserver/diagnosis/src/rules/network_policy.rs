@@ -85,7 +85,6 @@ fn lost_namespaces<'a>(context: &Context<'_>, peers: List<'a, NetworkPolicyPeer<
         found.is_some_and(|all| all.is_empty())
     });
     lost.map(|wanted| format!("The namespaceSelector {wanted} matches no namespace"))
-        .into_iter()
         .collect()
 }
 
@@ -209,13 +208,11 @@ pub(super) fn between(
                     .egress()
                     .iter()
                     .map(|rule| (rule.ports(), rule.to()))
-                    .into_iter()
                     .collect::<Vec<_>>(),
                 _ => spec
                     .ingress()
                     .iter()
                     .map(|rule| (rule.ports(), rule.from()))
-                    .into_iter()
                     .collect::<Vec<_>>(),
             };
             for (ports, peers) in rules {

@@ -194,7 +194,6 @@ fn pressure(node: &Value, is_joining: bool) -> Option<Finding> {
     let bad: Vec<_> = conditions(node)
         .iter()
         .filter(|one| is_bad(*one) && !(is_joining && one.type_() == "NetworkUnavailable"))
-        .into_iter()
         .collect();
     let first = describe(*bad.first()?);
     let (cause, remedy) = explain(

@@ -122,7 +122,7 @@ fn homes(context: &Context<'_>, claim: &Reference) -> Option<(Vec<Reference>, Se
         .node_affinity()
         .required()
         .node_selector_terms();
-    let [term] = terms.iter().take(2).into_iter().collect::<Vec<_>>()[..] else {
+    let [term] = terms.iter().take(2).collect::<Vec<_>>()[..] else {
         return None;
     };
     let mut selector = Selector::default();
@@ -140,11 +140,7 @@ fn pinned_volume(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         .into_iter()
         .filter_map(|claim| Some((homes(context, &claim)?, claim)))
         .collect();
-    let stranded: Vec<_> = pinned
-        .iter()
-        .filter(|((nodes, _), _)| nodes.is_empty())
-        .into_iter()
-        .collect();
+    let stranded: Vec<_> = pinned.iter().filter(|((nodes, _), _)| nodes.is_empty()).collect();
     if let Some(((_, selector), first)) = stranded.first() {
         let remedy = format!(
             "Let that node join again with its disk, unless this cluster is a copy and the node is the original's. To start \
@@ -191,7 +187,6 @@ fn oversized(context: &Context<'_>, pod: &Value, reasons: &str) -> Option<Findin
         .then(|| context.all(kind::NODE, ""))??;
     let nodes: Vec<_> = context
         .read(Some(nodes).filter(|nodes| nodes.len() <= MAX_NODES)?)
-        .into_iter()
         .collect();
     let mut requests = Pod::new(pod).spec().all_containers().flat_map(|one| {
         one.resources()

@@ -62,7 +62,7 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value, is_subject: bool) -> V
     if let Some(finding) = without_node(context, pod) {
         return vec![finding];
     }
-    let mut found: Vec<_> = for_containers(context, pod).take(8).into_iter().collect();
+    let mut found: Vec<_> = for_containers(context, pod).take(8).collect();
     if found.is_empty() {
         found.extend(match view.status().phase() {
             _ if holds(pod, "Ready") => resize(context, pod),
@@ -313,7 +313,6 @@ fn lingering_sidecar(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     let running: Vec<_> = regular()
         .filter(|(_, status)| status.state().running().is_set())
         .map(|(one, _)| one)
-        .into_iter()
         .collect();
     let is_helper = |one: &Container<'_>| {
         !one.ports().is_empty()
@@ -322,9 +321,10 @@ fn lingering_sidecar(context: &Context<'_>, pod: &Value) -> Option<Finding> {
                 .any(|word| one.name().contains(word) || images::program(one.image()).contains(word))
     };
     let first = all.iter().next()?.name();
-    let is_overdue = match running.iter().all(is_helper) {
-        true => ended >= GRACE_PERIOD,
-        false => ended >= LONG_GRACE_PERIOD && running.iter().all(|one| one.name() != first),
+    let is_overdue = if running.iter().all(is_helper) {
+        ended >= GRACE_PERIOD
+    } else {
+        ended >= LONG_GRACE_PERIOD && running.iter().all(|one| one.name() != first)
     };
     let cause = format!(
         "It can't complete: container {main} has ended, but {} runs on.",

@@ -40,27 +40,22 @@ pub(super) fn examine(context: &Context<'_>, service: &Value) -> Option<Finding>
     let sample: Vec<_> = ready
         .take(SAMPLE)
         .map(|pod| refusal(context, service, &pod))
-        .into_iter()
         .collect();
-    let refusals: Vec<_> = sample.iter().flatten().into_iter().collect();
+    let refusals: Vec<_> = sample.iter().flatten().collect();
     let first = refusals.first()?;
     let target = first.targets.first()?;
     let port = target.port();
     let is_everywhere = refusals.len() == sample.len();
     let bound: Vec<_> = addresses(&first.listeners)
         .filter(|one| one.port() == port)
-        .into_iter()
         .collect();
     let (why, remedy) = if bound.is_empty() {
-        let remedy = match is_everywhere {
-            true => {
-                "Set targetPort and containerPort to the port on which the program listens, or make it listen on this \
-                     one. If the program starts slowly, give it a readiness probe."
-            }
-            false => {
-                "Narrow the selector if it isn't meant for these pods. Otherwise, make them listen on this port, \
-                      and give them a readiness probe."
-            }
+        let remedy = if is_everywhere {
+            "Set targetPort and containerPort to the port on which the program listens, or make it listen on this \
+                 one. If the program starts slowly, give it a readiness probe."
+        } else {
+            "Narrow the selector if it isn't meant for these pods. Otherwise, make them listen on this port, \
+                  and give them a readiness probe."
         };
         ("nothing listens there", remedy)
     } else if bound.iter().all(|one| one.ip().is_loopback()) {
@@ -93,10 +88,11 @@ pub(super) fn examine(context: &Context<'_>, service: &Value) -> Option<Finding>
             one.listeners
         )
     });
-    let finding = match is_everywhere && refusals.iter().all(|one| one.is_total) {
-        true => Finding::failing("port", &cause, remedy),
+    let finding = if is_everywhere && refusals.iter().all(|one| one.is_total) {
+        Finding::failing("port", &cause, remedy)
+    } else {
         // Charts often list a port that is only served on demand.
-        false => Finding::warning("port", &cause, remedy).explains_nothing(),
+        Finding::warning("port", &cause, remedy).explains_nothing()
     };
     Some(finding.all_evidence(evidence).see(Some(first.pod.clone())))
 }
@@ -124,7 +120,7 @@ pub(super) fn lost_network(context: &Context<'_>, pod: &Value) -> Option<Finding
 fn refusal(context: &Context<'_>, service: &Value, pod: &Value) -> Option<Refusal> {
     let warning = current_warning(context, pod, "NotListening")?;
     let (refused, listeners) = warning.split_once("; ")?;
-    let refused: Vec<_> = addresses(refused).into_iter().collect();
+    let refused: Vec<_> = addresses(refused).collect();
     let spec = Service::new(service).spec();
     let families = spec.ip_families();
     let has_family = |one: &SocketAddr| {

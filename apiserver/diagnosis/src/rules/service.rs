@@ -102,11 +102,9 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
     };
     let mut pods = pods.peekable();
     if pods.peek().is_some() {
-        return pods
-            .filter(|one| !is_deleted(one))
-            .take(SAMPLE)
-            .find_map(|one| match holds(&one, "Ready") {
-                true => (context
+        return pods.filter(|one| !is_deleted(one)).take(SAMPLE).find_map(|one| {
+            if holds(&one, "Ready") {
+                (context
                     .lasted(&one, condition(&one, "Ready"))
                     .min(context.unchanged_for(service))
                     >= GRACE_PERIOD)
@@ -114,15 +112,17 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
                         finding(", although a pod is ready", "Check that the controllers work.")
                             .suspect([lease_of(CONTROLLERS)])
                             .suspect(pod::lost_node(context, &one))
-                    }),
-                false => (!pod::examine(context, &one, false).is_empty()).then(|| {
+                    })
+            } else {
+                (!pod::examine(context, &one, false).is_empty()).then(|| {
                     finding(
                         ": none of its pods is ready",
                         "Repair the pods. The Service follows by itself.",
                     )
                     .suspect([workload_of(&one)])
-                }),
-            });
+                })
+            }
+        });
     }
     let Some(owner) = workload_for(context, namespace, &selector) else {
         let remedy = "Correct the selector or the pods' labels, or start the workload that it is meant for.";
@@ -198,7 +198,6 @@ fn unmatched_ports(context: &Context<'_>, service: &Value) -> Option<Finding> {
         .ports()
         .iter()
         .map(|port| format!("{:?}", port.name()))
-        .into_iter()
         .collect();
     let mut offered = BTreeSet::new();
     for slice in context.read(slices(context, &Reference::to(service))?) {
@@ -232,7 +231,6 @@ fn mixed_pods(context: &Context<'_>, service: &Value) -> Option<Finding> {
         let containers = Pod::new(pod).spec().containers().iter();
         containers
             .map(|one| images::program(one.image()).to_owned())
-            .into_iter()
             .collect::<BTreeSet<_>>()
     };
     let selector = pod_selector(service)?;

@@ -219,7 +219,7 @@ fn check(context: &Context<'_>, client: &Value, pod: PodSpec<'_>, target: &Targe
     };
     let spec = Service::new(&service).spec();
     let port = target.port.map(i64::from);
-    let ports: Vec<_> = spec.ports().iter().map(|one| one.port()).into_iter().collect();
+    let ports: Vec<_> = spec.ports().iter().map(|one| one.port()).collect();
     let is_proxied = spec.type_() != "ExternalName" && spec.cluster_ip() != "None";
     if let Some(port) = port.filter(|port| is_proxied && !ports.contains(port)) {
         let finding = warning(

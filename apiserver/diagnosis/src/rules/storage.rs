@@ -82,12 +82,13 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
                 unmatched("No free volume of its class fits.")
             }
             Lookup::Absent => {
-                let others = context
-                    .all(kind::STORAGE_CLASS, "")
-                    .map(|all| match all.is_empty() {
-                        true => "The cluster has no StorageClass".to_owned(),
-                        false => format!("The cluster has: {}", list(all.iter().map(|class| &class.name))),
-                    });
+                let others = context.all(kind::STORAGE_CLASS, "").map(|all| {
+                    if all.is_empty() {
+                        "The cluster has no StorageClass".to_owned()
+                    } else {
+                        format!("The cluster has: {}", list(all.iter().map(|class| &class.name)))
+                    }
+                });
                 Finding::failing("claim", &format!("It is pending, because the StorageClass {name} doesn't exist."), "Create that class, or create the claim again with another one. A claim's class can't be changed.").all_evidence(others)
             }
             Lookup::Found(class) => {

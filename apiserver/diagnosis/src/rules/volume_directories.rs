@@ -12,7 +12,7 @@ pub(super) fn orphans(context: &Context<'_>, node: &Value) -> Option<Finding> {
     let names = annotations.get(DIRECTORIES).filter(|_| holds(node, "Ready"))?;
     let parent = annotations.get(VOLUMES_DIRECTORY)?;
     let is_orphan = |name: &&str| !name.is_empty() && context.is_absent(&kind::VOLUME.named("", name));
-    let orphans: Vec<_> = names.split(',').filter(is_orphan).into_iter().collect();
+    let orphans: Vec<_> = names.split(',').filter(is_orphan).collect();
     let cause = match orphans.as_slice() {
         [] => return None,
         [only] => format!("Its directory {only} has no PersistentVolume."),

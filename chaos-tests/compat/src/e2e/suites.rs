@@ -165,9 +165,8 @@ impl Suite {
         let selected: Vec<_> = all
             .iter()
             .filter(|part| name.is_none_or(|name| name == part.name))
-            .into_iter()
             .collect();
-        let names: Vec<_> = all.iter().map(|part| part.name).into_iter().collect();
+        let names: Vec<_> = all.iter().map(|part| part.name).collect();
         ensure!(
             !selected.is_empty(),
             "no such part; this suite has {}",

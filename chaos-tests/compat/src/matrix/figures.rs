@@ -80,8 +80,8 @@ pub fn from_requests(requests: &[Request]) -> Figures {
         let failed = requests
             .iter()
             .filter(|request| request.series == series && request.outcome.is_err());
-        let times: Vec<_> = failed.map(|request| request.at).into_iter().collect();
-        let seconds: BTreeSet<_> = times.iter().map(Duration::as_secs).into_iter().collect();
+        let times: Vec<_> = failed.map(|request| request.at).collect();
+        let seconds: BTreeSet<_> = times.iter().map(Duration::as_secs).collect();
         let last = times.last().map_or(0.0, Duration::as_secs_f64);
         for (name, value) in [
             ("failed", times.len() as f64),
@@ -101,11 +101,7 @@ pub fn from_requests(requests: &[Request]) -> Figures {
 /// Counts the replicas that didn't respond to some client for [`UNUSED`], whatever the API says of them.
 fn lost_endpoints(requests: &[Request], end: Duration) -> usize {
     const REPLICAS: usize = 6;
-    let machines: BTreeSet<_> = requests
-        .iter()
-        .map(|request| request.machine)
-        .into_iter()
-        .collect();
+    let machines: BTreeSet<_> = requests.iter().map(|request| request.machine).collect();
     // Until when each pod has served each client without a gap.
     let mut served = BTreeMap::<&str, BTreeMap<usize, Duration>>::new();
     for request in requests.iter().filter(|request| request.series.is_replicated()) {
@@ -182,7 +178,6 @@ pub mod tests {
                     },
                     delay: Duration::ZERO,
                 })
-                .into_iter()
                 .collect::<Vec<_>>(),
         )
     }

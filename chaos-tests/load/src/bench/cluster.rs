@@ -68,7 +68,6 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         .pods
         .iter()
         .map(|pods| pods.get().div_ceil(REPLICAS))
-        .into_iter()
         .collect();
     ensure!(
         steps.is_sorted_by(|before, after| before < after),
@@ -79,9 +78,10 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         steps.iter().all(|step| step * REPLICAS <= room),
         "the nodes have room for {room} pods"
     );
-    let parts = match options.stock_components {
-        true => Parts::StockComponents,
-        false => Parts::All,
+    let parts = if options.stock_components {
+        Parts::StockComponents
+    } else {
+        Parts::All
     };
     let plane = Plane::start(setup, parts, PORT, &[]).await?;
     let idle = Duration::from_secs(options.idle_seconds.get());
@@ -254,7 +254,6 @@ fn unsettled(before: &[Node], now: &[Node]) -> usize {
     let known: BTreeSet<_> = before
         .iter()
         .map(|node| &node.metadata.resource_version)
-        .into_iter()
         .collect();
     now.iter()
         .filter(|node| !known.contains(&node.metadata.resource_version) || !node.spec["taints"][0].is_null())

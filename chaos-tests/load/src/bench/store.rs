@@ -125,7 +125,7 @@ impl Store<'_> {
     /// Starts the members, and waits until each has answered a linearizable read.
     async fn start(&mut self, setup: &Setup<'_>) -> anyhow::Result<()> {
         let members = 0..u16::from(self.options.members.get());
-        let ports: Vec<_> = members.map(|member| 2379 + 2 * member).into_iter().collect();
+        let ports: Vec<_> = members.map(|member| 2379 + 2 * member).collect();
         setup.side.spawn_store(&mut self.servers, &ports)?;
         let leader = self.servers.ready(async || leader(&ports).await).await?;
         self.channels.clear();

@@ -102,7 +102,7 @@ impl Options {
 
     /// Returns the parameters for the results file.
     pub fn parameters(&self) -> anyhow::Result<Value> {
-        let pods: Vec<_> = self.sizes()?.iter().map(|size| size.pods).into_iter().collect();
+        let pods: Vec<_> = self.sizes()?.iter().map(|size| size.pods).collect();
         Ok(json!({
             "servers": self.servers.count(), "nodes": self.nodes, "pods": pods, "services": self.services,
             "rate": self.rate, "seconds": self.churn.as_secs(), "losses": self.losses,

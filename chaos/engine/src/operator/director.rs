@@ -88,7 +88,7 @@ impl Director {
     pub fn begin_step(&mut self, revision: u64, now: Duration) -> Vec<Reaction> {
         (self.revision, self.stored) = (revision, 0);
         self.trace.steps += 1;
-        let watched: Vec<_> = self.watches().map(|(_, resource)| resource).into_iter().collect();
+        let watched: Vec<_> = self.watches().map(|(_, resource)| resource).collect();
         self.trace.watched.extend(watched);
         let mut reactions = Vec::new();
         for index in 0..self.faults.len() {

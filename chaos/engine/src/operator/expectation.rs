@@ -129,7 +129,6 @@ impl Expectation {
             .random
             .difference(&self.optional)
             .filter(is_written)
-            .into_iter()
             .collect();
         let is_copy = |source: &Field, copy: &Field| {
             let states = [first, &self.state];

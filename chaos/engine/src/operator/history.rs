@@ -125,7 +125,6 @@ impl History {
         let listed: BTreeSet<_> = objects
             .iter()
             .map(|object| ObjectId::new(resource, object))
-            .into_iter()
             .collect();
         for (id, life) in &mut self.objects {
             if id.resource == resource && life.exists && !listed.contains(id) {
@@ -225,26 +224,17 @@ impl History {
     /// Returns the `written` objects, those in the trial's namespaces, and all that these own.
     pub(super) fn for_trial(&self, written: &BTreeSet<ObjectId>) -> Vec<(&ObjectId, &Life)> {
         let is_made = |id: &&ObjectId| id.resource == "namespaces";
-        let mut namespaces: Vec<_> = written
-            .iter()
-            .filter(is_made)
-            .map(|id| &id.name)
-            .into_iter()
-            .collect();
+        let mut namespaces: Vec<_> = written.iter().filter(is_made).map(|id| &id.name).collect();
         namespaces.push(&self.namespace);
         let (mut found, mut others): (Vec<_>, Vec<_>) = self
             .objects
             .iter()
             .partition(|(id, _)| written.contains(id) || namespaces.contains(&&id.namespace));
         loop {
-            let uids: BTreeSet<_> = found
-                .iter()
-                .map(|(_, life)| uid(&life.last))
-                .into_iter()
-                .collect();
+            let uids: BTreeSet<_> = found.iter().map(|(_, life)| uid(&life.last)).collect();
             let is_owned =
                 |(_, life): &mut (&ObjectId, &Life)| owners(&life.last).any(|owner| uids.contains(owner));
-            let owned: Vec<_> = others.extract_if(.., is_owned).into_iter().collect();
+            let owned: Vec<_> = others.extract_if(.., is_owned).collect();
             if owned.is_empty() {
                 break;
             }
@@ -324,11 +314,7 @@ mod tests {
         history.put("deployments.apps", object("ns", "web", None));
         let found = history.for_trial(&BTreeSet::new());
         assert_eq!(
-            found
-                .iter()
-                .map(|(id, _)| &*id.name)
-                .into_iter()
-                .collect::<Vec<_>>(),
+            found.iter().map(|(id, _)| &*id.name).collect::<Vec<_>>(),
             ["web", "grandchild"]
         );
     }
@@ -341,7 +327,7 @@ mod tests {
         history.put("pods", pod.clone());
         history.delete("pods", &pod);
         history.mark();
-        assert_eq!(history.hashes().into_iter().collect::<Vec<_>>(), ["66b685886d"]);
+        assert_eq!(history.hashes().collect::<Vec<_>>(), ["66b685886d"]);
         history.begin_trial("next");
         assert_eq!(history.hashes().count(), 0);
     }

@@ -69,7 +69,6 @@ impl Trials {
                         error,
                         ..fault.clone()
                     })
-                    .into_iter()
                     .collect();
                 failing.sort_by_cached_key(|_| random.u64());
                 failing.into_iter().take(MAX_WRITES / 2)
@@ -139,7 +138,7 @@ fn backoffs(kind: ApiKind) -> u8 {
 fn failed_starts(reference: &Trace) -> Vec<Vec<ApiFault>> {
     let operator_entries = || reference.entries.iter().filter(|entry| entry.is_of_operator);
     let writes = operator_entries().filter(|entry| entry.step > 0 && entry.is_stored_write());
-    let steps: BTreeSet<_> = writes.map(|entry| entry.step).into_iter().collect();
+    let steps: BTreeSet<_> = writes.map(|entry| entry.step).collect();
     let trial = |(resource, name): (String, Option<String>)| {
         let faults = [
             (ApiKind::Kill, ApiTarget::Write(1)),
@@ -197,7 +196,6 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
     let stored = || reference.entries.iter().filter(|entry| entry.is_stored_write());
     let changed: BTreeSet<_> = stored()
         .map(|entry| (resource_of(&entry.request), entry.step))
-        .into_iter()
         .collect();
     let mut places = Vec::new();
     for step in 1..=reference.steps {
@@ -311,13 +309,11 @@ mod tests {
             .by_ref()
             .take(8)
             .map(|trial| (trial[0].kind.to_string(), trial.len()))
-            .into_iter()
             .collect();
         round.sort();
         let shown = round
             .iter()
             .map(|(kind, count)| format!("{kind} {count}"))
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         assert_eq!(
@@ -337,7 +333,6 @@ mod tests {
                 assert!(trial.iter().all(|fault| fault.target == trial[0].target));
                 (trial.len(), trial[0].target.clone())
             })
-            .into_iter()
             .collect();
         targets.sort_by_key(|(count, _)| *count);
         let watches = |resource: &str| ApiTarget::Watches(resource.to_owned());
@@ -351,7 +346,6 @@ mod tests {
             trial
                 .iter()
                 .map(ToString::to_string)
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(", ")
         });
@@ -388,7 +382,6 @@ mod tests {
             trial
                 .iter()
                 .map(ToString::to_string)
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(", ")
         });
@@ -420,7 +413,6 @@ mod tests {
         let trials = Trials::new(7, &[ApiKind::EarlyStep], &reference);
         let mut shown: Vec<_> = trials
             .map(|trial| trial.iter().map(ToString::to_string).collect::<String>())
-            .into_iter()
             .collect();
         shown.sort();
         assert_eq!(
@@ -446,7 +438,7 @@ mod tests {
             })
             .into();
         let faults = Trials::new(1, &[ApiKind::Rewind], &reference).take(2).flatten();
-        let mut shown: Vec<_> = faults.map(|fault| fault.to_string()).into_iter().collect();
+        let mut shown: Vec<_> = faults.map(|fault| fault.to_string()).collect();
         shown.sort();
         assert_eq!(
             shown,
@@ -462,12 +454,7 @@ mod tests {
     fn the_slow_trials_end_the_first_round() {
         for seed in 1..20 {
             let trials = Trials::new(seed, &ApiKind::all()[..8], &reference());
-            let last: Vec<_> = trials
-                .skip(6)
-                .take(2)
-                .map(|trial| trial[0].kind)
-                .into_iter()
-                .collect();
+            let last: Vec<_> = trials.skip(6).take(2).map(|trial| trial[0].kind).collect();
             assert_eq!(last, [ApiKind::Throttle, ApiKind::ExpiredWatch]);
         }
     }
@@ -477,7 +464,6 @@ mod tests {
         let trials = |seed| {
             Trials::new(seed, &ApiKind::all(), &reference())
                 .take(20)
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         assert!(trials(1).len() == 20 && trials(1) == trials(1) && trials(1) != trials(2));

@@ -49,7 +49,6 @@ impl Failure {
             .effective
             .iter()
             .map(|index| faults[*index].clone())
-            .into_iter()
             .collect();
         let first = faults.iter().map(|fault| fault.step).min().unwrap_or(trace.steps);
         let is_shown = |entry: &&Entry| {
@@ -58,7 +57,7 @@ impl Failure {
                     || entry.remark.is_some()
                     || entry.is_of_operator && entry.request.verb != "get")
         };
-        let shown: Vec<_> = trace.entries.iter().filter(is_shown).into_iter().collect();
+        let shown: Vec<_> = trace.entries.iter().filter(is_shown).collect();
         let runs = shown.chunk_by(|one, next| is_repetition(one, next));
         Self {
             step: trace.steps,
@@ -86,7 +85,6 @@ impl Failure {
             .faults
             .iter()
             .map(ToString::to_string)
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         let what = self
@@ -103,7 +101,6 @@ impl Failure {
             .iter()
             .take(MAX_DIFFERENCES)
             .map(ToString::to_string)
-            .into_iter()
             .collect();
         evidence.push("the requests that led to it:".to_owned());
         evidence.extend(
@@ -201,13 +198,11 @@ impl OperatorReport {
         let met = met
             .iter()
             .map(|(kind, count)| format!("{count} {kind}"))
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         let idle = idle
             .iter()
             .map(|(kind, _)| kind.as_str())
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         let counts = match (met.is_empty(), idle.is_empty() || self.failure.is_some()) {
@@ -237,7 +232,7 @@ impl OperatorReport {
 
     fn promise(&self, name: &str, cause: Cause, doubt: Option<&str>) -> Promise {
         let failure = self.failure.iter().filter(|failure| failure.cause == cause);
-        let violations: Vec<_> = failure.map(Failure::violation).into_iter().collect();
+        let violations: Vec<_> = failure.map(Failure::violation).collect();
         let detail = match self.trials {
             0 => "no trial with faults has run".to_owned(),
             1 => "1 trial with faults".to_owned(),

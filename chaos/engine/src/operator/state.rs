@@ -43,9 +43,12 @@ impl State {
         let lives = history.for_trial(written);
         let names = incidental_names(history, &lives);
         let general = |text: &str| {
-            let replace = |text: String, (name, general): &(String, String)| match text.contains(name) {
-                true => text.replace(name, general),
-                false => text,
+            let replace = |text: String, (name, general): &(String, String)| {
+                if text.contains(name) {
+                    text.replace(name, general)
+                } else {
+                    text
+                }
             };
             without_patterns(&names.iter().fold(text.to_owned(), replace))
         };
@@ -58,9 +61,10 @@ impl State {
             .collect();
         let mut state = Self::default();
         for (id, life) in lives {
-            let name = match id.namespace.is_empty() || id.namespace == history.namespace() {
-                true => general(&id.name),
-                false => general(&format!("{}/{}", id.namespace, id.name)),
+            let name = if id.namespace.is_empty() || id.namespace == history.namespace() {
+                general(&id.name)
+            } else {
+                general(&format!("{}/{}", id.namespace, id.name))
             };
             let name = (id.resource.clone(), name);
             let is_written = written.contains(id);
@@ -76,9 +80,10 @@ impl State {
                 state.matched.extend(pattern.cloned());
                 pattern.is_none()
             });
-            let mut first = match life.first == life.last {
-                true => Fields::new(),
-                false => fields_of(&id.resource, &life.first, &general),
+            let mut first = if life.first == life.last {
+                Fields::new()
+            } else {
+                fields_of(&id.resource, &life.first, &general)
             };
             first.retain(|path, value| fields.get(path).is_some_and(|now| now != value));
             let has_new_uid = uid(&life.first) != uid(&life.last);

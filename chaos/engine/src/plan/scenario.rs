@@ -150,13 +150,10 @@ impl Plan {
 
 fn keys(step: &Step) -> Vec<String> {
     // JSON is also YAML.
-    let groups = step.groups.iter().map(|group| {
-        group
-            .iter()
-            .map(Target::to_string)
-            .into_iter()
-            .collect::<Vec<_>>()
-    });
+    let groups = step
+        .groups
+        .iter()
+        .map(|group| group.iter().map(Target::to_string).collect::<Vec<_>>());
     let target = match &groups.into_iter().collect::<Vec<_>>()[..] {
         [] => format!("command: {}", json!(step.command)),
         [group] if group.len() == 1 => format!("target: {}", json!(group[0])),
@@ -224,7 +221,6 @@ impl Entry {
                     .filter(|machine| machine.api || machine.store);
                 machines
                     .map(|machine| vec![vec![Target::Machine(machine.name.clone())]])
-                    .into_iter()
                     .collect::<Vec<_>>()
             }
             _ => vec![self.groups(fault)?],
@@ -401,12 +397,7 @@ faults:
         plan.steps[0].peers = 3;
         let again = read(&plan.scenario(), None).unwrap();
         assert_eq!(
-            again
-                .steps
-                .iter()
-                .map(|step| step.turn)
-                .into_iter()
-                .collect::<Vec<_>>(),
+            again.steps.iter().map(|step| step.turn).collect::<Vec<_>>(),
             [1, 2, 3]
         );
         assert!(read("{rounds: 0, faults: [{fault: cut, target: node, for: 1s}]}", None).is_err());

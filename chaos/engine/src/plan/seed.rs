@@ -300,7 +300,6 @@ mod tests {
             let pairs: Vec<_> = paired
                 .windows(2)
                 .filter(|pair| matches!(pair[1].start, Start::Overlap(_)))
-                .into_iter()
                 .collect();
             let takes_node = |step: &Step| {
                 matches!(step.groups[0][0], Target::Node | Target::Region(_)) && !step.fault.is_mild()
@@ -335,11 +334,7 @@ mod tests {
                 draw.kinds.retain(|kind| kind.is_usual());
                 draw.tempo.timings = timings;
                 let steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
-                steps
-                    .iter()
-                    .map(|step| step.lasts.as_secs())
-                    .into_iter()
-                    .collect::<Vec<_>>()
+                steps.iter().map(|step| step.lasts.as_secs()).collect::<Vec<_>>()
             };
             assert!(lengths(Timings::TRIREME, 20).iter().all(|length| *length < 35));
             let upstream = lengths(Timings::UPSTREAM, 22);
@@ -361,7 +356,7 @@ mod tests {
             draw.kinds = vec![Kind::Kill, Kind::Pause, Kind::Partition];
             let steps = Plan::from_seed(&draw, &Layout::stacked(3)).unwrap().steps;
             let partitions = steps.iter().filter(|step| step.fault == Fault::Partition);
-            let pods: BTreeSet<_> = partitions.take(3).map(|step| step.turn % 3).into_iter().collect();
+            let pods: BTreeSet<_> = partitions.take(3).map(|step| step.turn % 3).collect();
             assert_eq!(pods.len(), 3, "seed {seed}");
         }
     }
@@ -379,11 +374,7 @@ mod tests {
     fn four_minutes_kill_delete_and_pause_a_pod_of_each_of_three_workloads() {
         for seed in 0..50 {
             let plan = application(seed, 4, &["pod:app=a", "pod:app=b", "pod:app=c", "node"]);
-            let first: BTreeSet<_> = plan.steps[..9]
-                .iter()
-                .map(ToString::to_string)
-                .into_iter()
-                .collect();
+            let first: BTreeSet<_> = plan.steps[..9].iter().map(ToString::to_string).collect();
             let faults = [("kill", 10), ("restart", 10), ("pause", 35)];
             let wanted = ["a", "b", "c"].iter().flat_map(|app| {
                 faults.map(|(kind, seconds)| format!("{kind} of pod:default/app={app} for {seconds}.0 s"))
@@ -403,22 +394,13 @@ mod tests {
             let steps = application(seed, 10, &["pod:app=db", "node"]).steps;
             for fault in [Fault::Kill, Fault::Restart, Fault::Pause, Fault::Partition] {
                 let hits_pods = |step: &&Step| step.fault == fault && step.pods().next().is_some();
-                let pods: BTreeSet<_> = steps
-                    .iter()
-                    .filter(hits_pods)
-                    .map(|step| step.turn % 3)
-                    .into_iter()
-                    .collect();
+                let pods: BTreeSet<_> = steps.iter().filter(hits_pods).map(|step| step.turn % 3).collect();
                 assert_eq!(pods.len(), 3, "seed {seed}: {fault}");
             }
             let pauses = steps
                 .iter()
                 .filter(|step| step.fault == Fault::Pause && step.pods().next().is_some());
-            let lengths: Vec<_> = pauses
-                .take(3)
-                .map(|step| step.lasts.as_secs())
-                .into_iter()
-                .collect();
+            let lengths: Vec<_> = pauses.take(3).map(|step| step.lasts.as_secs()).collect();
             assert_eq!(lengths, [35, 10, 35], "seed {seed}");
             assert_eq!(application(seed, 20, &["pod:app=db", "node"]).untried, [""; 0]);
         }

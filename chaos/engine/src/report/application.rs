@@ -138,7 +138,7 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
             to: next.map_or(record.end, |next| next.at),
         };
         let is_inside = |sample: &&Sample| sample.period.from >= period.from && sample.period.to <= period.to;
-        let failed: Vec<_> = series.failed().filter(is_inside).into_iter().collect();
+        let failed: Vec<_> = series.failed().filter(is_inside).collect();
         let (Some(first), Some(last)) = (failed.first(), failed.last()) else {
             continue;
         };
@@ -160,7 +160,6 @@ pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promi
             .incidents
             .iter()
             .filter(|other| other.settled == incident.settled)
-            .into_iter()
             .collect();
         violations.push(Violation {
             evidence: evidence(
@@ -227,7 +226,6 @@ pub(super) fn is_as_ready(record: &Record, series: &Series) -> Promise {
         .incidents
         .iter()
         .filter(|incident| incident.settled == settled)
-        .into_iter()
         .collect();
     let from = faults.first().map_or(Duration::ZERO, |first| first.at);
     let violation = Violation {
@@ -275,15 +273,10 @@ pub(super) fn bystanders(record: &Record) -> Option<String> {
         }
     }
     let describe = |(number, pods): (usize, BTreeSet<String>)| {
-        let named: Vec<_> = pods.into_iter().take(MAX_OBSERVATIONS).into_iter().collect();
+        let named: Vec<_> = pods.into_iter().take(MAX_OBSERVATIONS).collect();
         format!("{} after fault {number}", named.join(", "))
     };
-    let described: Vec<_> = restarts
-        .into_iter()
-        .take(MAX_PROBLEMS)
-        .map(describe)
-        .into_iter()
-        .collect();
+    let described: Vec<_> = restarts.into_iter().take(MAX_PROBLEMS).map(describe).collect();
     (!described.is_empty()).then(|| {
         format!(
             "Containers were restarted that the fault hadn't hit: {}. Look for a liveness probe that checks a dependency.",

@@ -30,7 +30,6 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
         .chunk_by(|this, next| this.settled == next.settled);
     let orderly: Vec<_> = together
         .filter(|faults| faults.iter().all(Incident::is_orderly))
-        .into_iter()
         .collect();
     let outages = series.outages(record.end);
     let violation = |faults: &&[Incident]| {
@@ -48,7 +47,7 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
                 && from <= period.to
                 && !allowed.is_some_and(|outage| (outage.from..=outage.to).contains(&from))
         };
-        let lost: Vec<_> = series.failed().filter(is_lost).into_iter().collect();
+        let lost: Vec<_> = series.failed().filter(is_lost).collect();
         let Period { from: first, to } = lost.first()?.period;
         let what = format!("{} attempts failed, from {}", lost.len(), clock(first));
         let from = first.min(period.from);
@@ -56,7 +55,7 @@ pub(super) fn none_in_orderly_faults(rules: &Rules, record: &Record, series: &Se
         evidence.extend(advice(record, period.from, to));
         Some(Violation {
             evidence,
-            ..Violation::new(&what, "during", &(*faults).into_iter().collect::<Vec<_>>())
+            ..Violation::new(&what, "during", &(*faults).iter().collect::<Vec<_>>())
         })
     };
     let violations: Vec<_> = orderly.iter().filter_map(violation).collect();
@@ -80,7 +79,6 @@ fn advice(record: &Record, begun: Duration, time: Duration) -> Option<String> {
     let deletions = lives().filter_map(|life| Some((&life.pod.workload, life.deleted_at()?)));
     let deletions: Vec<_> = deletions
         .filter(|(_, at)| (begun..=time + HASTE).contains(at))
-        .into_iter()
         .collect();
     let is_empty = |(workload, at): &&(&String, Duration)| {
         let mut pods = lives().filter(|life| life.pod.workload == **workload);

@@ -184,7 +184,7 @@ pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Inci
     let has_any_effect = all().any(|incident| incident.without_effect.is_none());
     let begun = || all().filter(|incident| incident.without_effect.is_none() || !has_any_effect);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
-    match begun().filter(is_active).into_iter().collect::<Vec<_>>() {
+    match begun().filter(is_active).collect::<Vec<_>>() {
         active if active.is_empty() => (
             "after",
             begun()
@@ -319,7 +319,6 @@ fn is_complete(record: &Record, cut_short: Option<&str>) -> Promise {
     let skipped = record.skipped.iter();
     let mut idle: Vec<_> = skipped
         .map(|(number, reason)| format!("fault {number} was left out: {reason}"))
-        .into_iter()
         .collect();
     let mut counted = 0;
     for incident in &record.incidents {

@@ -179,7 +179,7 @@ fn assemble(service: &Service, subsets: Vec<Subset>, over: bool, current: Option
     } else if let Some(annotations) = &mut meta.annotations {
         annotations.remove(OVER_CAPACITY);
     }
-    let subsets: Vec<_> = subsets.into_iter().map(endpoint_subset).into_iter().collect();
+    let subsets: Vec<_> = subsets.into_iter().map(endpoint_subset).collect();
     Endpoints {
         metadata: meta,
         subsets: Some(subsets).filter(|subsets| !subsets.is_empty()),
@@ -228,10 +228,7 @@ fn is_same(current: &Endpoints, wanted: &Endpoints) -> bool {
 
 fn by_ports(endpoints: &Endpoints) -> Vec<(Vec<Port>, &EndpointSubset)> {
     let subsets = endpoints.subsets.iter().flatten();
-    let mut subsets: Vec<_> = subsets
-        .map(|subset| (ports_of(subset), subset))
-        .into_iter()
-        .collect();
+    let mut subsets: Vec<_> = subsets.map(|subset| (ports_of(subset), subset)).collect();
     subsets.sort_by(|a, b| a.0.cmp(&b.0));
     subsets
 }

@@ -97,10 +97,7 @@ fn mirror(mut subset: Subset, groups: &mut BTreeMap<Group, Vec<Endpoint>>) {
             .addresses
             .iter()
             .filter(|entry| is_ipv6(&entry.0.ip) == is_six);
-        let endpoints: Vec<_> = addresses
-            .map(|entry| endpoint(&entry.0, entry.1))
-            .into_iter()
-            .collect();
+        let endpoints: Vec<_> = addresses.map(|entry| endpoint(&entry.0, entry.1)).collect();
         if endpoints.is_empty() {
             continue;
         }

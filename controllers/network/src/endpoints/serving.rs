@@ -111,7 +111,6 @@ mod tests {
             let pods = states.iter().zip(["a", "b", "c"]);
             let pods: Vec<_> = pods
                 .map(|(&state, name)| pod(name, None, state.clone()))
-                .into_iter()
                 .collect();
             let serves = Serving::new(&service, &pods).contains(&pods[0]);
             assert_eq!(serves, expected, "{spec} with {states:?}");

@@ -136,7 +136,7 @@ fn put(
     mut new: EndpointSlice,
     gone: &mut Vec<Arc<EndpointSlice>>,
 ) -> Option<Action> {
-    let listed: BTreeSet<_> = new.endpoints.iter().flatten().map(identity).into_iter().collect();
+    let listed: BTreeSet<_> = new.endpoints.iter().flatten().map(identity).collect();
     // A placeholder means that no endpoint of its address type is wanted.
     let takes_any = listed.is_empty() || slice_template.is_owner_terminating;
     let fits = |old: &Arc<EndpointSlice>| {

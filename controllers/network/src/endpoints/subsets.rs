@@ -60,7 +60,6 @@ pub(super) fn ports_of(stored: &EndpointSubset) -> Vec<Port> {
             protocol: port.protocol.clone().unwrap_or_else(|| "TCP".into()),
             app_protocol: port.app_protocol.clone(),
         })
-        .into_iter()
         .collect();
     ports.sort();
     ports

@@ -523,10 +523,7 @@ fn endpoints_list_each_port_once_and_accept_any_order() {
     let mut endpoints = written(&legacy::plan(&observed).actions);
     let subsets = endpoints["subsets"].as_array_mut().unwrap();
     let sizes = |subset: &Value| ["ports", "addresses"].map(|field| subset[field].as_array().unwrap().len());
-    assert_eq!(
-        subsets.iter().map(sizes).into_iter().collect::<Vec<_>>(),
-        [[2, 2], [1, 1]]
-    );
+    assert_eq!(subsets.iter().map(sizes).collect::<Vec<_>>(), [[2, 2], [1, 1]]);
     subsets[0]["ports"].as_array_mut().unwrap().reverse();
     subsets.reverse();
     observed.endpoints = Some(object(endpoints));

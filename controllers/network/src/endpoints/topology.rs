@@ -151,7 +151,7 @@ mod tests {
         };
         let mut all: Vec<Endpoint> = endpoints.chars().map(endpoint).collect();
         assign(
-            &shares(&nodes.chars().map(node).into_iter().collect::<Vec<_>>()),
+            &shares(&nodes.chars().map(node).collect::<Vec<_>>()),
             all.iter_mut().collect(),
         )?;
         let zones = all

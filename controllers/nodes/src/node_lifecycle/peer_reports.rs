@@ -42,7 +42,7 @@ fn groups(node: &Node) -> Vec<String> {
         return Vec::new();
     };
     let faults = PathFaults::parse(report.message.as_deref().unwrap_or_default());
-    let names: BTreeSet<_> = faults.nodes().take(MAX_NAMES).into_iter().collect();
+    let names: BTreeSet<_> = faults.nodes().take(MAX_NAMES).collect();
     let groups = names.into_iter().map(|name| missing(name));
     groups.chain([REPORTERS.to_owned()]).collect()
 }

@@ -412,7 +412,6 @@ fn servers_count_when_nodes_are_tainted() {
         let mut nodes: Vec<_> = names
             .iter()
             .map(|name| node(name, "Unknown", json!({})))
-            .into_iter()
             .collect();
         nodes.extend((0..ready_workers).map(|n| node(&format!("w{n}"), "True", json!({}))));
         nodes.extend((0..servers).map(|n| node(&format!("s{n}"), "True", server.clone())));

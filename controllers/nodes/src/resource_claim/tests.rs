@@ -228,6 +228,6 @@ fn the_end_of_a_pod_requeues_the_claims_that_its_last_status_names() {
         old: Some(claimant("web", json!({}))),
         new: Some(claimant("web", json!({"status": status}))),
     });
-    let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).into_iter().collect();
+    let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
     assert_eq!(names, ["claim:generated", "claim:extended"]);
 }

@@ -110,7 +110,7 @@ impl Feed {
             if let Some(new) = &change.new {
                 affected.extend(graph.apply(&self.resource, Arc::clone(new).into()));
             }
-            let keys: Vec<_> = affected.iter().map(|uid| graph.key(uid)).into_iter().collect();
+            let keys: Vec<_> = affected.iter().map(|uid| graph.key(uid)).collect();
             drop(graph);
             if added != 0 {
                 self.counts.add(namespace, &self.counted_as, added);

@@ -55,12 +55,7 @@ impl OrphanedOwners {
 
     /// The write that adds an owner, or `None` if there is no room.
     pub fn add(&self, uid: &str, unlisted: &BTreeSet<String>) -> Option<Action> {
-        let names = unlisted
-            .iter()
-            .map(String::as_str)
-            .into_iter()
-            .collect::<Vec<_>>()
-            .join(",");
+        let names = unlisted.iter().map(String::as_str).collect::<Vec<_>>().join(",");
         let Some(map) = &self.0 else {
             return Some(Action::create(&ConfigMap {
                 metadata: ObjectMeta {

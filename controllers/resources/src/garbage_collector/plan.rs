@@ -216,7 +216,6 @@ fn orphan(observed: &Observed) -> Plan {
                 .unlisted
                 .iter()
                 .map(String::as_str)
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(", ");
             plan.push(warning(owner, "FailedOrphan", format!("failed to list {names}")));

@@ -70,9 +70,10 @@ impl Informers {
         let entry = caches.entry(id).or_insert_with(|| {
             let api = Api::<K>::all(self.client.clone());
             let informer = if fields.is_empty() {
-                let delivery = match TypeId::of::<K>() == TypeId::of::<Pod>() {
-                    true => Delivery::PLACEMENT_OF_PODS,
-                    false => Delivery::default(),
+                let delivery = if TypeId::of::<K>() == TypeId::of::<Pod>() {
+                    Delivery::PLACEMENT_OF_PODS
+                } else {
+                    Delivery::default()
                 };
                 Informer::with_delivery(
                     api,

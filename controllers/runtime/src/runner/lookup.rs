@@ -65,7 +65,6 @@ impl<K: Object> Labeled<K> {
             values
                 .iter()
                 .map(|value| label(namespace, key, value))
-                .into_iter()
                 .collect::<Vec<_>>()
         });
         let size = |entries: &Vec<String>| entries.iter().map(|entry| self.index.count(entry)).sum::<usize>();

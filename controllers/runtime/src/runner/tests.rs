@@ -34,7 +34,6 @@ impl Controller for Scripted {
                 return (1..=MIN_KEYS)
                     .rev()
                     .map(|age| Key::new("default", &format!("gone-{age}")))
-                    .into_iter()
                     .collect();
             }
             change

@@ -85,7 +85,7 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.actions.extend(events);
     }
     // Remove finalizers after the status update, because a pod must be recorded in the status first.
-    let mut writes: Actions = tally.to_release.iter().map(release).into_iter().collect();
+    let mut writes: Actions = tally.to_release.iter().map(release).collect();
     match succeeds {
         // These pods count as failed, so they may keep their finalizers until the next plan.
         Some(false) => writes.extend(tally.active.iter().map(|pod| Action::delete(pod.as_ref()))),

@@ -531,11 +531,7 @@ fn a_rejected_write_of_one_pod_does_not_hold_up_the_others() {
         panic!("a sweep")
     };
     assert_eq!(
-        members
-            .iter()
-            .map(Action::summary)
-            .into_iter()
-            .collect::<Vec<_>>(),
+        members.iter().map(Action::summary).collect::<Vec<_>>(),
         [
             "patch Pod default/a",
             "patch Pod default/b; delete Pod default/b",

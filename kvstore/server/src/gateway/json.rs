@@ -78,9 +78,10 @@ impl Requests {
                 return self.message(&value).map(Some);
             }
             if self.ended {
-                return match self.buffer.is_empty() {
-                    true => Ok(None),
-                    false => Err(Status::invalid_argument("unexpected EOF")),
+                return if self.buffer.is_empty() {
+                    Ok(None)
+                } else {
+                    Err(Status::invalid_argument("unexpected EOF"))
                 };
             }
             self.read().await?;

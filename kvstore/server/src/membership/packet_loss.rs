@@ -62,9 +62,10 @@ fn publish(consensus: &Consensus, env: &Env, is_lossy: bool) {
     if std::mem::replace(&mut consensus.contact().links.lock().is_own_lossy, is_lossy) == is_lossy {
         return;
     }
-    match is_lossy {
-        true => tracing::warn!("this machine's link loses packets; leaving leaderships to the others"),
-        false => tracing::info!("this machine competes for leaderships again"),
+    if is_lossy {
+        tracing::warn!("this machine's link loses packets; leaving leaderships to the others")
+    } else {
+        tracing::info!("this machine competes for leaderships again")
     }
     if let Some(process) = &env.machine_faults {
         process.set_lossy_link(is_lossy);

@@ -133,9 +133,12 @@ impl LogPurger {
         // Even on a short disk, a follower that is a little behind must not need a snapshot,
         // which takes far more space.
         let files = if progress.has_peers { 2 } else { 1 };
-        let room = self.store.budget.disk().map(|disk| match progress.has_peers {
-            true => disk.free_for_log / DISK_PART,
-            false => (disk.free_for_log / DISK_PART).min(LONE_BYTES),
+        let room = self.store.budget.disk().map(|disk| {
+            if progress.has_peers {
+                disk.free_for_log / DISK_PART
+            } else {
+                (disk.free_for_log / DISK_PART).min(LONE_BYTES)
+            }
         });
         Marks {
             by_count: progress.snapshot.saturating_sub(self.entries),

@@ -84,10 +84,7 @@ mod tests {
         };
         let fragments = delivery.events.parts(1).into_iter();
         let events = fragments.map(|fragment| WatchResponse::decode(fragment).unwrap().events.remove(0));
-        let revisions: Vec<_> = events
-            .map(|event| event.kv.unwrap().mod_revision)
-            .into_iter()
-            .collect();
+        let revisions: Vec<_> = events.map(|event| event.kv.unwrap().mod_revision).collect();
         assert_eq!(revisions.last(), Some(&delivery.revision.0));
         revisions
     }
@@ -101,14 +98,14 @@ mod tests {
         let mut messages = vec![events(40, 1, 9), events(40, 2, 9), progress, events(40, 3, 9)];
         messages.extend([4, 5, 6].map(|revision| events(41, revision, 30_000)));
         messages.extend([7, 8].map(|revision| events(1, revision, 9)));
-        let merged: Vec<_> = merge(messages).map(revisions).into_iter().collect();
+        let merged: Vec<_> = merge(messages).map(revisions).collect();
         assert_eq!(merged, [&[1, 2][..], &[], &[3], &[4, 5], &[6], &[7], &[8]]);
     }
 
     #[test]
     fn a_stream_pauses_only_with_many_equal_watchers_and_a_short_queue() {
         let pause = |watchers, count| {
-            let messages: Vec<_> = (0..count).map(|_| events(watchers, 1, 1)).into_iter().collect();
+            let messages: Vec<_> = (0..count).map(|_| events(watchers, 1, 1)).collect();
             pause_after(&messages).map(|pause| pause.as_millis())
         };
         assert_eq!([pause(100, 1), pause(10_000, 1)], [Some(4), Some(5)]);

@@ -14,7 +14,6 @@ pub(super) fn check(env: &Env, source: &str, root: &Node) -> Vec<Issue> {
     let quoted = lexemes.filter(|lexeme| matches!(lexeme.token, Token::Quoted(_)));
     let mut issues: Vec<_> = quoted
         .map(|lexeme| Issue::new(lexeme.at, "unsupported syntax: '`'"))
-        .into_iter()
         .collect();
     visit(env, root, false, &mut issues);
     issues
@@ -91,7 +90,6 @@ fn for_call(env: &Env, node: &Node, call: &Call) -> Option<Issue> {
             let arguments = items.iter().map(|item| &item.value);
             let types: Vec<_> = arguments
                 .map(|node| unprintable(node).unwrap_or(&node.ty))
-                .into_iter()
                 .collect();
             check_format(text(call.target.as_ref()?)?, &types)
                 .err()?

@@ -93,7 +93,7 @@ fn escaped(path: &str) -> String {
     {
         return path.to_owned();
     }
-    percent_encode(&percent_decode_str(path).into_iter().collect::<Vec<_>>(), UNSAFE).to_string()
+    percent_encode(&percent_decode_str(path).collect::<Vec<_>>(), UNSAFE).to_string()
 }
 
 fn query<'a>(args: &[Value<'a>]) -> Outcome<'a> {

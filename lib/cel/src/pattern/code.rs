@@ -88,9 +88,12 @@ impl Code {
     }
 
     pub(super) fn repeated(self, min: usize, max: Option<usize>, greedy: bool) -> Self {
-        let split = |more, done| match greedy {
-            true => Instruction::Split(more, done),
-            false => Instruction::Split(done, more),
+        let split = |more, done| {
+            if greedy {
+                Instruction::Split(more, done)
+            } else {
+                Instruction::Split(done, more)
+            }
         };
         let once = &self.instructions;
         let length = distance(self.instructions.len());
@@ -101,9 +104,10 @@ impl Code {
                 all.push(split(1, length + 2));
                 all.extend(once);
                 // A part that can be empty is repeated as `(x+)?`, which keeps the order of its alternatives.
-                all.push(match self.consumes {
-                    true => Instruction::Jump(-length - 1),
-                    false => split(-length, 1),
+                all.push(if self.consumes {
+                    Instruction::Jump(-length - 1)
+                } else {
+                    split(-length, 1)
                 });
             }
             Some(max) => {

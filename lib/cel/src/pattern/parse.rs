@@ -242,9 +242,10 @@ impl<'a> Parser<'a> {
             Some('$') if flags.multi_line => self.emit(Instruction::Assert(Position::LineEnd)),
             Some('$') => self.emit(Instruction::Assert(Position::TextEnd)),
             Some('.') => {
-                let mut class = match flags.dot_matches_newline {
-                    true => ClassUnicode::empty(),
-                    false => class::range('\n'.into(), '\n'.into()),
+                let mut class = if flags.dot_matches_newline {
+                    ClassUnicode::empty()
+                } else {
+                    class::range('\n'.into(), '\n'.into())
                 };
                 class.negate();
                 self.grow(2)?;

@@ -124,7 +124,7 @@ mod tests {
         let reserved = r#"{"$serde_json::private::RawValue":1}"#;
         let values = ["-1.50", "null", r#""é\"],""#, "[ 1, {} ]", reserved, "true"];
         let list = format!(" [{} ]\n", values.join(" , "));
-        assert_eq!(items(&list).unwrap().into_iter().collect::<Vec<_>>(), values);
+        assert_eq!(items(&list).unwrap().collect::<Vec<_>>(), values);
         for value in values {
             let object = format!(r#"{{"a":0,"\u0061" : {value},"b":{value}}}"#);
             assert_eq!([member(&object, "a"), member(&object, "b")], [Some(value); 2]);

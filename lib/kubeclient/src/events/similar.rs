@@ -148,7 +148,6 @@ mod tests {
         let combined = |number| format!("(combined from similar events): pod {number}");
         let mut expected: Vec<_> = (0..9)
             .map(|number| (Method::POST, 1, format!("pod {number}")))
-            .into_iter()
             .collect();
         expected.push((Method::POST, 21, combined(29)));
         assert_eq!(normal(0..30, 2).await, expected);

@@ -256,10 +256,7 @@ mod tests {
             writer.apply(map);
         }
         let portions: Vec<_> = writer.store().peek_namespace("a", 4).collect();
-        assert_eq!(
-            portions.iter().map(Vec::len).into_iter().collect::<Vec<_>>(),
-            [4, 4, 2]
-        );
+        assert_eq!(portions.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 2]);
         assert!(portions.iter().flatten().all(|map| Arc::strong_count(map) == 1));
         assert_eq!(portions.concat(), writer.store().list_namespace("a"));
     }

@@ -175,9 +175,10 @@ impl Source {
             limit,
             ..ListParams::default()
         };
-        Ok(match self.is_metadata {
-            true => self.urls.list_metadata(&params)?,
-            false => self.urls.list(&params)?,
+        Ok(if self.is_metadata {
+            self.urls.list_metadata(&params)?
+        } else {
+            self.urls.list(&params)?
         })
     }
 
@@ -189,9 +190,10 @@ impl Source {
             bookmarks: true,
             send_initial_events: false,
         };
-        Ok(match self.is_metadata {
-            true => self.urls.watch_metadata(&params, after)?,
-            false => self.urls.watch(&params, after)?,
+        Ok(if self.is_metadata {
+            self.urls.watch_metadata(&params, after)?
+        } else {
+            self.urls.watch(&params, after)?
         })
     }
 
@@ -218,14 +220,8 @@ impl Source {
 /// Tells the server that it may leave out the objects of other namespaces.
 fn narrowed(mut request: Request<Vec<u8>>, namespaces: &Namespaces) -> Request<Vec<u8>> {
     if let Namespaces::Only(names) = namespaces
-        && let Ok(value) = HeaderValue::from_str(
-            &names
-                .iter()
-                .map(String::as_str)
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(","),
-        )
+        && let Ok(value) =
+            HeaderValue::from_str(&names.iter().map(String::as_str).collect::<Vec<_>>().join(","))
         && value.len() <= MAX_NAMESPACES_BYTES
     {
         request.headers_mut().insert(NAMESPACES, value);

@@ -47,9 +47,10 @@ impl Choice {
     pub(super) fn order(&self, servers: &[String], reserves: &[String]) -> Vec<String> {
         let mut order = [servers, reserves].concat();
         order.sort_by_cached_key(|server| {
-            let distance = match self.near.contains(server) {
-                true => Duration::ZERO,
-                false => self.round_trip(server).unwrap_or(Duration::MAX),
+            let distance = if self.near.contains(server) {
+                Duration::ZERO
+            } else {
+                self.round_trip(server).unwrap_or(Duration::MAX)
             };
             let suspicion = self.suspects.get(server).map(|suspect| suspect.number);
             (suspicion, reserves.contains(server), distance, self.rank(server))
@@ -110,9 +111,10 @@ impl Choice {
         self.suspects.retain(|server, _| servers.contains(server));
         let best = self.round_trips.values().min().copied().unwrap_or_default();
         let near = self.round_trips.iter().filter(|(server, round_trip)| {
-            let limit = match self.near.contains(*server) {
-                true => best * 2 + NEAR_EXIT_MARGIN,
-                false => best * 3 / 2 + NEAR_ENTRY_MARGIN,
+            let limit = if self.near.contains(*server) {
+                best * 2 + NEAR_EXIT_MARGIN
+            } else {
+                best * 3 / 2 + NEAR_ENTRY_MARGIN
             };
             **round_trip <= limit
         });

@@ -76,9 +76,10 @@ mod tests {
             assert!(!seen.are_all_late(&servers), "b may die after its write");
             seen.gave_up("b");
             assert_eq!(state(&seen), (true, Some(SLOW_THRESHOLD * 2)));
-            match writes {
-                true => seen.wrote("b", SLOW_THRESHOLD / 2),
-                false => tokio::time::sleep(OBSERVATION_TTL).await,
+            if writes {
+                seen.wrote("b", SLOW_THRESHOLD / 2)
+            } else {
+                tokio::time::sleep(OBSERVATION_TTL).await
             }
             assert_eq!(state(&seen), (false, None));
         }

@@ -159,9 +159,10 @@ pub(super) async fn connect_http2(
     let credentials = &settings.credentials;
     let began = Instant::now();
     let stream = trireme_grpc::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
-    let (interval, timeout) = match settings.is_one_of_many {
-        true => LARGE_CLUSTER_KEEPALIVE,
-        false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
+    let (interval, timeout) = if settings.is_one_of_many {
+        LARGE_CLUSTER_KEEPALIVE
+    } else {
+        (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT)
     };
     let sender = start_http2(stream, server, interval, timeout + began.elapsed() * 2).await?;
     Ok(Connection {

@@ -80,15 +80,16 @@ pub(super) async fn run(transport: Weak<Inner>) {
         }
         let has_suspect =
             servers.len() > 1 && servers.iter().any(|server| transport.choice().is_suspect(server));
-        let rest = match defers {
-            true => Some(
+        let rest = if defers {
+            Some(
                 transport
                     .0
                     .env
                     .random
                     .jitter(LARGE_CLUSTER_PROBE_INTERVAL / 10, 9.0),
-            ),
-            false => (is_one_of_many && !has_suspect).then_some(LARGE_CLUSTER_PROBE_INTERVAL),
+            )
+        } else {
+            (is_one_of_many && !has_suspect).then_some(LARGE_CLUSTER_PROBE_INTERVAL)
         };
         let suspected = Arc::clone(&transport.0.suspected);
         drop(transport);

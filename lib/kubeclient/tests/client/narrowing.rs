@@ -94,11 +94,7 @@ fn a_namespace_misses_no_change_and_never_goes_back_while_others_come_and_go() {
             let informer = NarrowInformer::new(api, &world.env());
             let mut newest = [0_u64; 4];
             for round in 0..10 {
-                let wanted: Vec<_> = NAMES
-                    .into_iter()
-                    .filter(|_| world.chance(2))
-                    .into_iter()
-                    .collect();
+                let wanted: Vec<_> = NAMES.into_iter().filter(|_| world.chance(2)).collect();
                 informer.want(only(&wanted));
                 for step in 0..10 {
                     for name in NAMES {

@@ -145,9 +145,12 @@ fn nested(
     depth: usize,
     out: &mut Output<'_>,
 ) -> Result {
-    writer::message_field(out, number, |out| match text.take_word("null") {
-        true => Ok(()),
-        false => message(def, text, depth + 1, out),
+    writer::message_field(out, number, |out| {
+        if text.take_word("null") {
+            Ok(())
+        } else {
+            message(def, text, depth + 1, out)
+        }
     })
 }
 

@@ -75,9 +75,10 @@ pub(super) fn read_int_or_string(bytes: &[u8]) -> Result<Value, ProtobufError> {
 }
 
 pub(super) fn write_int_or_string(out: &mut Vec<u8>, token: &str, is_string: bool) -> Option<()> {
-    let (kind, number, text) = match is_string {
-        true => (1, 0, token),
-        false => (0, i32::try_from(integer(token)?).ok()?, ""),
+    let (kind, number, text) = if is_string {
+        (1, 0, token)
+    } else {
+        (0, i32::try_from(integer(token)?).ok()?, "")
     };
     writer::varint_field(out, 1, kind);
     writer::varint_field(out, 2, i64::from(number) as u64);

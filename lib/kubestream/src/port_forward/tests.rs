@@ -87,15 +87,8 @@ async fn the_pod_gets_the_input_of_a_spdy_client_that_is_gone() {
 
 #[test]
 fn ports_are_lists_of_numbers() {
-    let parse = |values: &[&str]| {
-        parse_ports(
-            &values
-                .iter()
-                .map(|&value| value.to_owned())
-                .into_iter()
-                .collect::<Vec<_>>(),
-        )
-    };
+    let parse =
+        |values: &[&str]| parse_ports(&values.iter().map(|&value| value.to_owned()).collect::<Vec<_>>());
     assert_eq!(parse(&["80,443", "53"]), Ok(vec![80, 443, 53]));
     assert_eq!(parse(&[]), Err(PortsError::Missing));
     assert_eq!(parse(&[""]), Err(PortsError::Empty));

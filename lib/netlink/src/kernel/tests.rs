@@ -275,7 +275,7 @@ fn as_root_what_iproute2_has_made_is_listed() {
         assert_eq!((vx.mtu, vx.is_up, bridge.is_up), (1350, true, false));
         assert_eq!(vx.mac.unwrap().to_string(), "02:74:0a:00:00:01");
         assert_eq!(
-            vx.subnets().into_iter().collect::<Vec<_>>(),
+            vx.subnets().collect::<Vec<_>>(),
             ["10.8.0.1/32", "fd00:7::1/64"].map(net)
         );
         assert_eq!((link("port").master, vx.master), (Some(bridge.index), None));
@@ -294,7 +294,6 @@ fn as_root_what_iproute2_has_made_is_listed() {
             .unwrap()
             .iter()
             .map(Route::to_string)
-            .into_iter()
             .collect();
         routes.sort();
         let expected = [
@@ -417,12 +416,10 @@ fn notified(protocol: u32, groups: &[u32], script: &str) -> Vec<Event> {
             socket.add_membership(*group).unwrap();
         }
         sh(script);
-        std::iter::from_fn(|| Some(socket.recv_from_full().ok()?.0))
-            .into_iter()
-            .collect::<Vec<_>>()
+        std::iter::from_fn(|| Some(socket.recv_from_full().ok()?.0)).collect::<Vec<_>>()
     });
     assert_eq!(
-        events(&datagrams[0][..20]).into_iter().collect::<Vec<_>>(),
+        events(&datagrams[0][..20]).collect::<Vec<_>>(),
         [Event::Unreadable]
     );
     datagrams.iter().flat_map(|datagram| events(datagram)).collect()
@@ -462,7 +459,6 @@ fn as_root_notifications_are_decoded() {
     assert_eq!(
         changes
             .filter(|change| *change != TableChange::Other)
-            .into_iter()
             .collect::<Vec<_>>(),
         [
             TableChange::Elements,

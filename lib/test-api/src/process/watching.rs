@@ -82,9 +82,10 @@ impl Watcher {
             let events = self.api.events(self.sent, &self.call);
             let count = events.len() as u64;
             // A slow watch delivers only a random prefix of the events.
-            let some = match self.slow && faults.slow > 0 {
-                true => self.process.random().below(1..count + 1),
-                false => count,
+            let some = if self.slow && faults.slow > 0 {
+                self.process.random().below(1..count + 1)
+            } else {
+                count
             };
             for (revision, line) in events
                 .into_iter()

@@ -38,7 +38,7 @@ pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) ->
             (*port < FIRST_EPHEMERAL_PORT || before.contains(socket)).then(|| format!("udp/{port}"))
         }
     });
-    names.take(MAX_RESERVED).into_iter().collect::<Vec<_>>().join(",")
+    names.take(MAX_RESERVED).collect::<Vec<_>>().join(",")
 }
 
 /// Returns the ports of those listening sockets that are bound to `node` or to the wildcard address.

@@ -103,10 +103,7 @@ impl Paths {
     pub fn faults(&self) -> PathFaults {
         let names = |has_fault: fn(&Path) -> bool| {
             let faulty = self.paths.values().filter(|path| has_fault(path));
-            faulty
-                .map(|path| path.route.node.clone())
-                .into_iter()
-                .collect::<Vec<_>>()
+            faulty.map(|path| path.route.node.clone()).collect::<Vec<_>>()
         };
         PathFaults {
             silent: names(Path::is_silent),
@@ -121,7 +118,7 @@ impl Paths {
         let is_filtered = on_link().any(Path::works_only_in_overlay);
         let wanting = on_link()
             .filter(|path| path.wants_overlay(self.published.has(path.route.node_address), is_filtered));
-        let mut machines: BTreeSet<_> = wanting.map(|path| path.route.node_address).into_iter().collect();
+        let mut machines: BTreeSet<_> = wanting.map(|path| path.route.node_address).collect();
         let wanted = match self.published {
             OverlayPeers::Always => return None,
             OverlayPeers::All if !machines.is_empty() || on_link().next().is_none() => return None,

@@ -281,7 +281,6 @@ mod tests {
         let many = |length: usize| {
             (10..50)
                 .map(|n| format!(" {n}{}", "x".repeat(length - 2)))
-                .into_iter()
                 .collect::<String>()
         };
         assert_eq!(conf("Default", &format!("search{}", many(5))).searches.len(), 32);

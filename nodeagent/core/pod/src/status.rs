@@ -72,9 +72,10 @@ pub(crate) fn pod_status(
     let cause = state.cause.as_ref();
     // A rejected pod has no container statuses, as upstream. kubectl would show them instead of the reason.
     let was_admitted = cause.is_none() || api.container_statuses.is_some() || !observed.containers.is_empty();
-    let ips = match model.host_network() && was_admitted {
-        true => inputs.host_ips.clone(),
-        false => pod_ips(observed, &api),
+    let ips = if model.host_network() && was_admitted {
+        inputs.host_ips.clone()
+    } else {
+        pod_ips(observed, &api)
     };
     let has_ended = is_terminal_phase(phase);
     let host_ips = if was_admitted {
@@ -105,9 +106,10 @@ pub(crate) fn pod_status(
     conditions.retain(|condition| was_admitted || !is_own_condition(&condition.type_));
     // Others take a terminal phase to mean that the pod's resources are free, so it waits for the last
     // container (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
-    let (phase, cause) = match has_ended && still && !model.api_phase_is_terminal() {
-        true => (model.api_phase(), None),
-        false => (phase, cause),
+    let (phase, cause) = if has_ended && still && !model.api_phase_is_terminal() {
+        (model.api_phase(), None)
+    } else {
+        (phase, cause)
     };
     if has_ended && !still {
         containers::end_waiting(&mut init, &mut regular);

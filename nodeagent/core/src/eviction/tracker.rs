@@ -132,7 +132,7 @@ mod tests {
             };
             let due = tracker.observe(policy, &measured, Duration::from_secs(second));
             assert_eq!(
-                due.iter().map(|due| due.level).into_iter().collect::<Vec<_>>(),
+                due.iter().map(|due| due.level).collect::<Vec<_>>(),
                 levels,
                 "at {second}"
             );

@@ -73,8 +73,7 @@ mod tests {
 
     fn medium(source: Value, limits: &[Value]) -> Result<Medium, VolumeError> {
         let container = |limits| json!({"name": "c", "resources": {"limits": limits}});
-        let pod =
-            json!({"spec": {"containers": limits.iter().map(container).into_iter().collect::<Vec<_>>()}});
+        let pod = json!({"spec": {"containers": limits.iter().map(container).collect::<Vec<_>>()}});
         let sources = EnvironmentSources {
             allocatable: from_value(json!({"memory": "1Gi"})).unwrap(),
             ..EnvironmentSources::default()

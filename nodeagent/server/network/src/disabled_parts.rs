@@ -41,11 +41,7 @@ pub fn follow(context: Arc<Context>) -> BoxFuture<'static, ()> {
             match Disabled::from_namespace(&namespace.metadata) {
                 Ok(disabled) => {
                     set(&context, disabled);
-                    let names: Vec<_> = disabled
-                        .parts()
-                        .map(|part| part.name().to_owned())
-                        .into_iter()
-                        .collect();
+                    let names: Vec<_> = disabled.parts().map(|part| part.name().to_owned()).collect();
                     if let Err(error) = context.host.sync_state(&file, &names).await {
                         tracing::warn!(%error, "failed to save the list of disabled parts");
                     }

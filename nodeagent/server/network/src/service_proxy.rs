@@ -151,12 +151,7 @@ impl ServiceProxy {
 
     async fn run(self) {
         let sink = Arc::clone(&self.sink);
-        let cleaners: Vec<_> = self
-            .tables
-            .iter()
-            .map(|table| Arc::clone(&table.flows))
-            .into_iter()
-            .collect();
+        let cleaners: Vec<_> = self.tables.iter().map(|table| Arc::clone(&table.flows)).collect();
         let cleanup = join_all(cleaners.iter().map(|cleaner| cleaner.run(sink.as_ref())));
         tokio::join!(self.sync_rules(), cleanup);
     }

@@ -170,13 +170,10 @@ mod tests {
         let connections =
             Connections::new(&Env::production(), config, Box::new(|client| client)).expect("a client");
         let slot = || connections.watch_slot().expect("a slot");
-        let mut slots: Vec<_> = (0..ON_FIRST + ON_FURTHER + 1)
-            .map(|_| slot())
-            .into_iter()
-            .collect();
+        let mut slots: Vec<_> = (0..ON_FIRST + ON_FURTHER + 1).map(|_| slot()).collect();
         let groups = slots.chunk_by(|one, other| Arc::ptr_eq(&one.0, &other.0));
         assert_eq!(
-            groups.map(<[_]>::len).into_iter().collect::<Vec<_>>(),
+            groups.map(<[_]>::len).collect::<Vec<_>>(),
             [ON_FIRST, ON_FURTHER, 1]
         );
         slots.remove(0);

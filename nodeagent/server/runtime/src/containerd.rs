@@ -180,12 +180,13 @@ impl Containerd {
             .arg(&self.config_file)
             .args(["config", "dump"]);
         let outcome = tools::run_command(&mut command, "").await?;
-        match outcome.success {
-            true => Ok(()),
-            false => Err(io::Error::other(format!(
+        if outcome.success {
+            Ok(())
+        } else {
+            Err(io::Error::other(format!(
                 "its configuration is invalid: {}",
                 outcome.errors.trim()
-            ))),
+            )))
         }
     }
 
@@ -266,7 +267,7 @@ impl Containerd {
             revision = revision.with(name).with(value);
         }
         let drop_ins = own.drop_ins.iter().flat_map(fs::read_dir).flatten().flatten();
-        let drop_ins: BTreeSet<_> = drop_ins.map(|entry| entry.path()).into_iter().collect();
+        let drop_ins: BTreeSet<_> = drop_ins.map(|entry| entry.path()).collect();
         Ok(drop_ins.into_iter().fold(revision, Revision::with_file))
     }
 
@@ -320,7 +321,7 @@ fn surroundings() -> io::Result<Revision> {
     let mut revision = Revision::default()
         .with(mounts.as_os_str().as_encoded_bytes())
         .with(fs::read("/proc/self/limits")?);
-    for (name, value) in std::env::vars_os().into_iter().collect::<BTreeSet<_>>() {
+    for (name, value) in std::env::vars_os().collect::<BTreeSet<_>>() {
         let name = name.to_string_lossy().to_uppercase();
         if name == "PATH" || VARIABLES.iter().any(|part| name.contains(part)) {
             revision = revision.with(name).with(value.as_encoded_bytes());

@@ -33,9 +33,10 @@ impl Health {
             results.last_passed = passed;
             results.successes += u64::from(passed);
             results.errors += u64::from(!passed);
-            text += &match passed {
-                true => format!("[+]{name} ok\n"),
-                false => format!("[-]{name} failed: reason withheld\n"),
+            text += &if passed {
+                format!("[+]{name} ok\n")
+            } else {
+                format!("[-]{name} failed: reason withheld\n")
             };
         }
         match checks.iter().all(|(_, passed)| *passed) {

@@ -286,7 +286,6 @@ async fn a_vanished_pod_loses_its_grace_period_to_a_later_pod_with_its_name() {
             .running()
             .into_iter()
             .map(|(_, _, name)| name)
-            .into_iter()
             .collect::<Vec<_>>()
             == ["new"]
     })

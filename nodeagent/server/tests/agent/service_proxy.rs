@@ -135,11 +135,7 @@ impl World {
         let wanted: Vec<_> = addresses
             .lines()
             .map(|line| {
-                let words: Vec<_> = line
-                    .split([' ', '/'])
-                    .filter(|word| !word.is_empty())
-                    .into_iter()
-                    .collect();
+                let words: Vec<_> = line.split([' ', '/']).filter(|word| !word.is_empty()).collect();
                 format!("local {} dev {} ", words[3], words[1])
             })
             .into_iter()

@@ -128,9 +128,10 @@ async fn a_burst_survives_the_loss_of_a_leader_and_of_responses() {
         let node = |pod: Option<&Value>| pod.map_or(Value::Null, |pod| pod["spec"]["nodeName"].clone());
         let old = node(write.old);
         let new = node(write.new);
-        match old.is_null() || old == new {
-            true => Ok(()),
-            false => Err(format!("{} moves from {old} to {new}", write.key.name).into()),
+        if old.is_null() || old == new {
+            Ok(())
+        } else {
+            Err(format!("{} moves from {old} to {new}", write.key.name).into())
         }
     });
     // The first leader has a server of its own, which dies in the middle.

@@ -49,9 +49,10 @@ fn check(write: &Write<'_>) -> Result<(), Violation> {
     }
     let mut there = write.objects.iter().filter(|(at, _)| at.plural == "pods");
     let count = there.by_ref().filter(|(_, pod)| node_of(pod) == node).count();
-    match count > ROOM {
-        true => Err(format!("{count} pods on {node}").into()),
-        false => Ok(()),
+    if count > ROOM {
+        Err(format!("{count} pods on {node}").into())
+    } else {
+        Ok(())
     }
 }
 

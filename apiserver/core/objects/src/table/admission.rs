@@ -63,7 +63,7 @@ fn go_selector(selector: LabelSelector<'_>) -> String {
     let expressions = selector.match_expressions().iter().map(|expression| {
         let key = expression.key();
         let operator = expression.operator();
-        let values = expression.values().collect::<Vec<_>>().join(" ");
+        let values = expression.values().into_iter().collect::<Vec<_>>().join(" ");
         format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{values}],}},")
     });
     let expressions = expressions.into_iter().collect::<Vec<_>>().concat();

@@ -25,7 +25,7 @@ pub fn fleet(name: &str, version: u32) -> Value {
     let route = |n: usize| json!({"name": format!("r{n}"), "host": format!("h{n}.example.com"), "weight": n, "headers": {"a": "b", "c": "d"}});
     json!({
         "apiVersion": "g0.example.com/v1", "kind": "Fleet", "metadata": {"name": name},
-        "spec": {"version": version, "routes": (0..60).map(route).into_iter().collect::<Vec<_>>()},
+        "spec": {"version": version, "routes": (0..60).map(route).collect::<Vec<_>>()},
     })
 }
 

@@ -86,9 +86,10 @@ impl Leniency {
         self.late
             .extend(written_by_cluster.into_iter().map(|(name, _)| name.clone()));
         // An object that the operator has yet to create may follow the next step, and others may repeat its values.
-        match written_by_operator.is_empty() {
-            true => self.skip(reached, after),
-            false => self.miss(before, after),
+        if written_by_operator.is_empty() {
+            self.skip(reached, after)
+        } else {
+            self.miss(before, after)
         }
     }
 

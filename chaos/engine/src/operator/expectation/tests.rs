@@ -238,7 +238,7 @@ fn a_field_is_random_only_in_the_objects_in_which_it_differs() {
     };
     let expectation = learn(|number| trial(number, "given"));
     assert_eq!(
-        expectation.blind_spots().into_iter().collect::<Vec<_>>(),
+        expectation.blind_spots().collect::<Vec<_>>(),
         ["data.password of secrets"]
     );
     assert_eq!(differences(&expectation, &trial(3, "other")).len(), 1);

@@ -178,9 +178,10 @@ impl<'a> Dealer<'a> {
             return Some(self.basic_step(kind, target));
         }
         // The kinds that are left come before any of the others is repeated.
-        let pair = match self.round_length > 0 && !self.others.left.is_empty() {
-            true => self.others.deal(&self.random),
-            false => self.given.deal(&self.random),
+        let pair = if self.round_length > 0 && !self.others.left.is_empty() {
+            self.others.deal(&self.random)
+        } else {
+            self.given.deal(&self.random)
         };
         pair.map(|(kind, target)| self.step(kind, target))
     }
@@ -209,19 +210,9 @@ impl<'a> Dealer<'a> {
             let mut steps = steps.iter();
             steps.any(|step| step.fault.kind() == *kind && step.groups.concat().contains(target))
         };
-        let untried: Vec<_> = self
-            .given
-            .all
-            .iter()
-            .filter(|pair| !is_tried(pair))
-            .into_iter()
-            .collect();
+        let untried: Vec<_> = self.given.all.iter().filter(|pair| !is_tried(pair)).collect();
         let describe = |pairs: &[&(Kind, Target)]| {
-            let kinds: Vec<_> = pairs
-                .iter()
-                .map(|(kind, _)| kind.to_string())
-                .into_iter()
-                .collect();
+            let kinds: Vec<_> = pairs.iter().map(|(kind, _)| kind.to_string()).collect();
             format!("{} of {}", kinds.join(", "), pairs[0].1)
         };
         untried

@@ -85,7 +85,6 @@ impl<T: Ord + Clone> Line<T> {
             .waiters
             .iter_mut()
             .filter(|(_, waiter)| waiter.ticket.is_some())
-            .into_iter()
             .collect();
         waiting.sort_by_key(|(_, waiter)| std::cmp::Reverse(waiter.ticket));
         let mut called = Vec::new();

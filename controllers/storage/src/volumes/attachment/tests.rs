@@ -273,11 +273,7 @@ fn attachments_stay_for_a_minute_after_their_driver_has_stopped_requiring_them()
 #[test]
 fn a_nodes_list_changes_only_by_what_is_attached_or_detached() {
     let told = |listed: &[&str], attached: bool, has_volume: bool| {
-        let listed: Vec<_> = listed
-            .iter()
-            .map(|name| json!({"name": name}))
-            .into_iter()
-            .collect();
+        let listed: Vec<_> = listed.iter().map(|name| json!({"name": name})).collect();
         story(&node_status::plan(
             &node(json!({"status": {"volumesAttached": listed}})),
             &[attachment("n1", json!({"status": {"attached": attached}}))],

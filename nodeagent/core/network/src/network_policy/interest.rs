@@ -55,7 +55,6 @@ impl PeerWatch {
         self.requirements
             .iter()
             .map(ToString::to_string)
-            .into_iter()
             .collect::<Vec<_>>()
             .join(",")
     }
@@ -112,9 +111,10 @@ pub fn peer_interest(all: &[Arc<NamedPeers>], namespaces: &[Arc<Namespace>]) -> 
             requirements: Arc::clone(&watch.requirements),
         }));
     }
-    interest.pods = match reads_all_pods {
-        true => [PeerWatch::default()].into(),
-        false => bounded(interest.pods),
+    interest.pods = if reads_all_pods {
+        [PeerWatch::default()].into()
+    } else {
+        bounded(interest.pods)
     };
     interest
 }
@@ -342,7 +342,6 @@ mod tests {
     fn too_many_watches_are_widened() {
         let names: Vec<_> = (0..=MAX_PEER_WATCHES)
             .map(|number| format!("n{number:03}"))
-            .into_iter()
             .collect();
         let apps: Value = names.iter().map(|name| app(name)).collect();
         let merged = format!("shop:app in ({})", names.join(","));

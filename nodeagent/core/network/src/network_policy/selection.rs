@@ -85,7 +85,6 @@ impl<'a> Selection<'a> {
             .iter()
             .map(LocalPod::policy_namespace)
             .zip(0_usize..)
-            .into_iter()
             .collect();
         by_namespace.sort_unstable();
         for policy in all {

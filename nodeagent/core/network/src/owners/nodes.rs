@@ -39,7 +39,7 @@ pub struct Grant {
 impl Held {
     /// Adds the saved grants for those pod CIDRs of which the kernel has no peer.
     pub fn recall(&mut self, saved: &[Grant]) {
-        let present: BTreeSet<_> = self.keys.iter().map(|(range, _)| *range).into_iter().collect();
+        let present: BTreeSet<_> = self.keys.iter().map(|(range, _)| *range).collect();
         for grant in saved {
             if let Ok(range) = grant.pods.parse::<IpNet>()
                 && !present.contains(&range)

@@ -41,9 +41,10 @@ struct Streak {
 
 impl Streak {
     fn record(&mut self, has_answered: bool) {
-        (self.answered, self.missed) = match has_answered {
-            true => (self.answered.saturating_add(1), 0),
-            false => (0, self.missed.saturating_add(1)),
+        (self.answered, self.missed) = if has_answered {
+            (self.answered.saturating_add(1), 0)
+        } else {
+            (0, self.missed.saturating_add(1))
         };
     }
 }
@@ -235,15 +236,16 @@ impl Path {
         self.direct
             .record(heard.direct || (heard.node && self.route.carrier == Carrier::Link));
         // A machine that boots has no routes until its agent runs.
-        self.blocked = match heard.node || heard.closed_port {
-            true => 0,
-            false => self.blocked.saturating_add(heard.machine.into()),
+        self.blocked = if heard.node || heard.closed_port {
+            0
+        } else {
+            self.blocked.saturating_add(heard.machine.into())
         };
-        self.machine_missed = match heard.machine {
-            true => Some(0),
-            false => self
-                .machine_missed
-                .map(|missed| if heard.node { 0 } else { missed.saturating_add(1) }),
+        self.machine_missed = if heard.machine {
+            Some(0)
+        } else {
+            self.machine_missed
+                .map(|missed| if heard.node { 0 } else { missed.saturating_add(1) })
         };
         if heard.full_size || (self.sends_full_size && heard.small) {
             self.full_size.record(heard.full_size);

@@ -61,7 +61,6 @@ impl World {
         }
         let pods: Vec<_> = (10..16)
             .map(|n| json!({"addresses": [format!("10.244.1.{n}")], "nodeName": "n1"}))
-            .into_iter()
             .collect();
         let slice = json!({"addressType": "IPv4", "ports": [{"port": 80}], "endpoints": pods});
         world
@@ -101,7 +100,6 @@ impl World {
                     Probe::Agent(to) if self.has_no_agents => Answer::Refused(*to.ip()),
                     Probe::Syn(to) | Probe::Agent(to) => Answer::Accepted(*to.ip()),
                 })
-                .into_iter()
                 .collect();
             self.paths.record(&answers);
             self.has_avoided |= !self.paths.avoided().is_empty();

@@ -61,7 +61,6 @@ impl OverlayPeers {
                 machines
                     .iter()
                     .map(Ipv4Addr::to_string)
-                    .into_iter()
                     .collect::<Vec<_>>()
                     .join(","),
             ),

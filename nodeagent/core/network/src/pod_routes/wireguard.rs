@@ -155,7 +155,6 @@ impl TunnelState {
                 let allowed = allowed
                     .iter()
                     .map(ToString::to_string)
-                    .into_iter()
                     .collect::<Vec<_>>()
                     .join(",");
                 let address = peer.address;

@@ -43,9 +43,10 @@ pub(super) fn check(spec: &PodSpec, allowed: &[String]) -> Result<(), Forbidden>
         if !SAFE_SYSCTLS.contains(&name.as_str()) && !allowed.iter().any(covers) {
             return Err(Forbidden::Unlisted(name));
         }
-        let (namespace, is_of_host) = match name.starts_with("net.") {
-            true => ("Net", spec.host_network),
-            false => ("IPC", spec.host_ipc),
+        let (namespace, is_of_host) = if name.starts_with("net.") {
+            ("Net", spec.host_network)
+        } else {
+            ("IPC", spec.host_ipc)
         };
         if is_of_host == Some(true) {
             return Err(Forbidden::OfHost(name, namespace));

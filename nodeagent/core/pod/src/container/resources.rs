@@ -173,9 +173,10 @@ pub(super) fn sandbox_resources(pod: &Pod, oom_kills_all: bool) -> (LinuxResourc
         &resources::limits(pod, options),
     );
     let overhead = resources::parse(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref()));
-    match overhead.is_empty() {
-        true => (own, LinuxResources::default()),
-        false => (own, convert(&overhead, &overhead)),
+    if overhead.is_empty() {
+        (own, LinuxResources::default())
+    } else {
+        (own, convert(&overhead, &overhead))
     }
 }
 

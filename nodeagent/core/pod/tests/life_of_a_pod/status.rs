@@ -131,7 +131,7 @@ fn the_condition_for_a_restart_of_all_containers_has_no_generation() {
     let conditions = story.status.conditions.iter().flatten();
     let without = conditions.filter(|c| c.observed_generation.is_none());
     assert_eq!(
-        without.map(|c| c.type_.as_str()).into_iter().collect::<Vec<_>>(),
+        without.map(|c| c.type_.as_str()).collect::<Vec<_>>(),
         ["AllContainersRestarting"]
     );
 }

@@ -91,7 +91,6 @@ mod tests {
             let checks = rules.health_checks();
             checks
                 .map(|(port, check)| (port, check.local_endpoints))
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         assert_eq!(counts(&rules(Family::V4, "n3")), [(32000, 0)]);

@@ -513,9 +513,10 @@ impl Ruleset {
             Entry::Occupied(mut place) => {
                 let old = value(place.get()).clone();
                 change(place.get_mut());
-                let key = match place.get().is_empty() {
-                    true => place.remove_entry().0,
-                    false => place.key().clone(),
+                let key = if place.get().is_empty() {
+                    place.remove_entry().0
+                } else {
+                    place.key().clone()
                 };
                 touched.entry(key).or_insert(Some(old));
             }

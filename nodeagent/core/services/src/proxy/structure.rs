@@ -290,14 +290,7 @@ mod tests {
         assert!(
             (1..=86_400).all(|seconds| (seconds..=seconds + seconds / 6).contains(&for_timeout(seconds)))
         );
-        assert_eq!(
-            (1..=86_400)
-                .map(for_timeout)
-                .into_iter()
-                .collect::<BTreeSet<_>>()
-                .len(),
-            302
-        );
+        assert_eq!((1..=86_400).map(for_timeout).collect::<BTreeSet<_>>().len(), 302);
     }
 
     /// nft 1.0.2 refuses a number of no fixed size there.

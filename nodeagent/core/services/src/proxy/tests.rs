@@ -78,11 +78,7 @@ fn a_detour_leaves_out_unreachable_endpoints_but_never_the_last() {
         assert!(change.lines().all(|line| line.contains(" detour_")), "{change}");
         for map in ["detour_tcp_ep1", "detour_tcp_npep1"] {
             assert_eq!(
-                rules
-                    .elements_of(map)
-                    .map(|(_, to)| to)
-                    .into_iter()
-                    .collect::<Vec<_>>(),
+                rules.elements_of(map).map(|(_, to)| to).collect::<Vec<_>>(),
                 expected
             );
         }
@@ -465,7 +461,6 @@ fn many_endpoints(count: u32) -> Arc<EndpointSlice> {
         &addresses
             .iter()
             .map(|address| (address.as_str(), "n2", true))
-            .into_iter()
             .collect::<Vec<_>>(),
     )
 }
@@ -486,10 +481,7 @@ fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
         let before = rules.full();
         rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));
         rules.change().expect("a change");
-        assert_eq!(
-            rules.rejected().into_iter().collect::<Vec<_>>(),
-            [("ns/web", rejection)]
-        );
+        assert_eq!(rules.rejected().collect::<Vec<_>>(), [("ns/web", rejection)]);
         assert!(!rules.full().contains("add element"));
         rules.set_slice("ns/web-0", Some(&many), Some(few));
         assert_eq!(rules.full(), before);
@@ -528,10 +520,7 @@ fn a_service_loses_only_the_frontends_that_are_reserved_and_only_while_they_are(
     assert!(text.contains("10.96.0.5 . tcp . 6443") && !text.contains("10.0.0.1") && !text.contains("2380"));
     assert_eq!(rules.health_checks().count(), 0);
     let conflict = "port 2379/TCP belongs to the control plane (and 2 more)";
-    assert_eq!(
-        rules.conflicts().into_iter().collect::<Vec<_>>(),
-        [("ns/web", conflict)]
-    );
+    assert_eq!(rules.conflicts().collect::<Vec<_>>(), [("ns/web", conflict)]);
     rules.set_reservations(&Reservations::default());
     assert_eq!(rules.full(), before);
     assert_eq!(rules.conflicts().count(), 0);
@@ -560,10 +549,7 @@ fn a_service_takes_no_address_and_port_from_another_namespace() {
         rules.set_service("a/web", Some(made(other, year)));
         assert_eq!(rules.change(), None);
         let conflict = "port 443/TCP of 192.0.2.1 belongs to another Service";
-        assert_eq!(
-            rules.conflicts().into_iter().collect::<Vec<_>>(),
-            [("a/web", conflict)]
-        );
+        assert_eq!(rules.conflicts().collect::<Vec<_>>(), [("a/web", conflict)]);
         rules.set_service("ns/web", None);
         rules.change().expect("a change");
         assert_eq!(

@@ -200,11 +200,13 @@ impl NodeHost for LinuxHost {
             }
         }
         // In a container, `/run` is often on a disk.
-        let prepared =
-            directories::create(&self.records_dir).and_then(|()| match self.are_records_in_memory() {
-                true => Ok(()),
-                false => mounts::tmpfs(&self.records_dir, None, "mode=700"),
-            });
+        let prepared = directories::create(&self.records_dir).and_then(|()| {
+            if self.are_records_in_memory() {
+                Ok(())
+            } else {
+                mounts::tmpfs(&self.records_dir, None, "mode=700")
+            }
+        });
         if let Err(error) = prepared {
             tracing::warn!(%error, "failed to mount a tmpfs for the records of running pods");
         }

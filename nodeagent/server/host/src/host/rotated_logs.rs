@@ -95,7 +95,6 @@ mod tests {
         let left = fs::read_dir(dir.path()).unwrap();
         let mut left: Vec<_> = left
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-            .into_iter()
             .collect();
         left.sort();
         assert_eq!(

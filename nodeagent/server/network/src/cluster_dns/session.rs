@@ -47,7 +47,7 @@ async fn send_updates(
     machine.mark_changed();
     let mut sent_access = None;
     loop {
-        let mut updates: Vec<_> = feed.take().into_iter().map(Update::Cluster).into_iter().collect();
+        let mut updates: Vec<_> = feed.take().into_iter().map(Update::Cluster).collect();
         if machine.has_changed().unwrap_or(false) {
             let address = |text: &String| Some(SocketAddr::new(text.parse().ok()?, DNS_PORT));
             let servers = machine

@@ -77,7 +77,7 @@ pub(super) async fn sockets(context: &Context, start: &Start, sources: &Sources)
         );
     }
     let listen = |address: &SocketAddr| SocketAddr::new(address.ip(), DNS_LISTEN_PORT);
-    let wanted: Vec<_> = start.addresses.iter().map(listen).into_iter().collect();
+    let wanted: Vec<_> = start.addresses.iter().map(listen).collect();
     if let Some(sockets) = reach_predecessor(context, start, sources).await
         && sockets.addresses() == wanted
     {

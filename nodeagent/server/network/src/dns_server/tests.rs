@@ -110,11 +110,7 @@ async fn orphan(
     sockets.send(&ours).expect("sent");
     let server = tokio::spawn(super::run(theirs, Env::production(), CancellationToken::new()));
     let (reports, mut ours) = ours.into_split();
-    let mut updates: Vec<_> = zone("web", web)
-        .into_iter()
-        .map(Update::Cluster)
-        .into_iter()
-        .collect();
+    let mut updates: Vec<_> = zone("web", web).into_iter().map(Update::Cluster).collect();
     updates.extend([Update::NameServers(vec![upstream]), Update::Heartbeat]);
     send(&mut ours, &[start]).await.expect("sent");
     send(&mut ours, &updates).await.expect("sent");
@@ -222,7 +218,6 @@ async fn waiting_queries_keep_out_neither_the_zone_nor_the_cache_nor_other_serve
     let slow = query_for("slow.test");
     let waiting: Vec<_> = (0..MAX_WAITING)
         .map(|_| resolver.answer(&slow, Transport::Udp))
-        .into_iter()
         .collect();
     assert_eq!(code(&ask(&resolver, "other.test").await), REFUSED);
     for (name, host) in [(WEB, 5), ("cached.test", 1), ("db.acme.test", 2)] {
@@ -245,7 +240,6 @@ async fn equal_queries_share_an_exchange_and_keep_their_ids() {
             query[1] = id;
             (id, resolver.answer(&query, Transport::Udp))
         })
-        .into_iter()
         .collect();
     for (id, answer) in answers {
         assert_eq!(response(answer).await[..4], [0, id, 0x81, 0]);
@@ -269,8 +263,7 @@ async fn the_server_never_forwards_to_itself() {
 fn searches_for_cluster_names_are_told_from_external_names() {
     let mut known = start(Path::new("")).empty_zone();
     known.set_service("shop/web", &Default::default());
-    let is_meant =
-        |name: &str| known.may_be_meant(&name.split('.').map(str::to_owned).into_iter().collect::<Vec<_>>());
+    let is_meant = |name: &str| known.may_be_meant(&name.split('.').map(str::to_owned).collect::<Vec<_>>());
     for name in [
         "db",
         "db.shop",

@@ -185,7 +185,6 @@ impl Pool {
             .servers
             .iter()
             .map(|server| server.address.to_string())
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         Some(match is_down {

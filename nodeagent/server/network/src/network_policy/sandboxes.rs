@@ -45,7 +45,6 @@ impl Sandboxes {
             .by_id
             .values()
             .filter(|sandbox| !sandbox.local.addresses.is_empty())
-            .into_iter()
             .collect();
         all.sort_by_key(|sandbox| Reverse((sandbox.observed.ready, sandbox.observed.created_at)));
         all.into_iter().map(|sandbox| sandbox.local.clone()).collect()

@@ -141,7 +141,7 @@ impl Watches {
                 let is_known = known.is_some();
                 let all = closed_if_unknown(name, known).into_iter();
                 let isolating = all.filter(|policy| pods.iter().any(|pod| pod.is_isolated_by(policy)));
-                let isolating: Vec<_> = isolating.map(closed_if_unreadable).into_iter().collect();
+                let isolating: Vec<_> = isolating.map(closed_if_unreadable).collect();
                 policies.extend_from_slice(&isolating);
                 tenant.named = Arc::new(NamedPeers::new(&isolating, &pods));
                 tenant.isolating = is_known.then_some(isolating);
@@ -158,7 +158,6 @@ impl Watches {
             .tenants
             .values()
             .map(|tenant| Arc::clone(&tenant.named))
-            .into_iter()
             .collect();
         let is_complete = self.peers.fill(context, named, &mut input);
         (input, is_complete)
@@ -303,7 +302,6 @@ mod tests {
         let names = |count: usize| {
             (0..count)
                 .map(|number| number.to_string())
-                .into_iter()
                 .collect::<BTreeSet<_>>()
         };
         let most = 2 + SPARE_NAMESPACES;

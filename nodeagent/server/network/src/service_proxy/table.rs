@@ -42,7 +42,7 @@ impl Table {
 
     /// Sets the addresses that this node can't reach. Call it before each [`Self::sync`].
     pub fn set_avoided(&mut self, ranges: &[IpNet]) {
-        let mut avoided: BTreeSet<_> = ranges.iter().copied().into_iter().collect();
+        let mut avoided: BTreeSet<_> = ranges.iter().copied().collect();
         avoided.retain(|range| self.family.has(range.addr()));
         self.newly_avoided
             .extend(avoided.difference(&self.avoided).copied());

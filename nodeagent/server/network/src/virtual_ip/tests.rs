@@ -47,9 +47,10 @@ impl Address for Server {
     }
 
     fn check_link(&self) -> io::Result<()> {
-        match self.is_unplugged.load(Relaxed) {
-            true => Err(io::ErrorKind::NetworkDown.into()),
-            false => Ok(()),
+        if self.is_unplugged.load(Relaxed) {
+            Err(io::ErrorKind::NetworkDown.into())
+        } else {
+            Ok(())
         }
     }
 
@@ -114,9 +115,12 @@ fn the_address_leaves_a_server_that_is_cut_off_unplugged_or_stopped() {
             for fault in faults {
                 let has_it = |server: &Arc<Server>| server.is_announced.load(Relaxed);
                 let holders = || all.iter().filter(|server| server.is_held.load(Relaxed)).count();
-                let taken_over = |_: &_| match healthy.iter().any(has_it) {
-                    true => Ok(()),
-                    false => Err("no healthy server has the address".into()),
+                let taken_over = |_: &_| {
+                    if healthy.iter().any(has_it) {
+                        Ok(())
+                    } else {
+                        Err("no healthy server has the address".into())
+                    }
                 };
                 world.settles(taken_over).await;
                 // The former holder must have released the address once another server takes over.

@@ -78,9 +78,10 @@ fn ready_addresses(context: &Context, pod: &PodView) -> Option<Vec<String>> {
     if pod.model.is_deleted() || !kuberules::status::is_ready(&pod.status) {
         return None;
     }
-    Some(match pod.model.host_network() {
-        true => context.host_ips(),
-        false => pod.observed.ready_sandbox()?.ips.clone(),
+    Some(if pod.model.host_network() {
+        context.host_ips()
+    } else {
+        pod.observed.ready_sandbox()?.ips.clone()
     })
 }
 

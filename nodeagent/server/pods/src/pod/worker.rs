@@ -525,9 +525,10 @@ impl Worker {
     /// A pod that starts or stops quickly then needs one write for that, and not one for each step.
     fn status_delay(&mut self, status: &PodStatus) -> Option<Instant> {
         let has_failure = self.state.containers.values().any(|c| c.waiting.is_some());
-        let delay = match self.context.connections.is_one_of_many() && !has_failure {
-            true => LONG_STATUS_DELAY,
-            false => STATUS_DELAY,
+        let delay = if self.context.connections.is_one_of_many() && !has_failure {
+            LONG_STATUS_DELAY
+        } else {
+            STATUS_DELAY
         };
         if self.model.is_deleted()
             && let Some(stored) = &self.model.pod.status

@@ -201,9 +201,10 @@ fn handler(config: &NodeAgentConfig, plugin: &str, handler: &RuntimeHandler) -> 
         }
         return text;
     }
-    let program = match Cgroups::are_available() {
-        true => program,
-        false => quoted(&super::without_cgroups::path(config, handler)),
+    let program = if Cgroups::are_available() {
+        program
+    } else {
+        quoted(&super::without_cgroups::path(config, handler))
     };
     // Give each handler its own state directory, because OCI runtimes store container state in
     // different formats.

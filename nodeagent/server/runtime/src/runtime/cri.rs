@@ -505,9 +505,10 @@ impl Runtime for CriRuntime {
             cmd: command.to_vec(),
             timeout: i64::try_from(timeout.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),
         };
-        let request = match timeout.is_zero() {
-            true => trireme_telemetry::traces::request(message),
-            false => request(message, timeout + REQUEST_TIMEOUT),
+        let request = if timeout.is_zero() {
+            trireme_telemetry::traces::request(message)
+        } else {
+            request(message, timeout + REQUEST_TIMEOUT)
         };
         let response = self.runtime().exec_sync(request).await?.into_inner();
         Ok(ExecOutput {

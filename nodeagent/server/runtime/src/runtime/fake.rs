@@ -572,11 +572,7 @@ mod tests {
 
     async fn runtime(ranges: &[&str]) -> FakeRuntime {
         let host = Arc::new(FakeHost::new(1, 1 << 30));
-        let ranges: Vec<_> = ranges
-            .iter()
-            .map(|range| range.parse().unwrap())
-            .into_iter()
-            .collect();
+        let ranges: Vec<_> = ranges.iter().map(|range| range.parse().unwrap()).collect();
         host.configure_pod_network(&ranges, 1500).await.unwrap();
         FakeRuntime::for_simulated_node(Arc::new(SystemClock), host)
     }
@@ -633,11 +629,7 @@ mod tests {
             runtime.start_container(&id).await.unwrap();
         }
         let containers = runtime.observe("a").await.unwrap().containers;
-        let states: Vec<_> = containers
-            .iter()
-            .map(|c| (c.is_running(), c.exit_code))
-            .into_iter()
-            .collect();
+        let states: Vec<_> = containers.iter().map(|c| (c.is_running(), c.exit_code)).collect();
         assert_eq!(states, [(false, 0), (true, 0)]);
     }
 }

@@ -14,10 +14,7 @@ const LAYERS: usize = 50;
 fn saved(layers: usize, content: &str, diff_id: fn(&[u8]) -> String) -> Archive {
     let mut tar = tar::Builder::new(Vec::new());
     let mut diff_ids = Vec::new();
-    let paths: Vec<_> = (1..=layers)
-        .map(|number| number.to_string())
-        .into_iter()
-        .collect();
+    let paths: Vec<_> = (1..=layers).map(|number| number.to_string()).collect();
     for path in &paths {
         let mut layer = tar::Builder::new(Vec::new());
         append(&mut layer, path, content.as_bytes(), 0o644);

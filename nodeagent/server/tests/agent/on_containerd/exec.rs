@@ -64,10 +64,7 @@ async fn a_command_gets_all_of_its_input_whatever_it_does_with_its_outputs() {
     );
 
     let files = std::fs::read_dir(&world.config.run_dir).expect("a directory");
-    let names: Vec<_> = files
-        .map(|file| file.expect("a file").file_name())
-        .into_iter()
-        .collect();
+    let names: Vec<_> = files.map(|file| file.expect("a file").file_name()).collect();
     assert!(
         !names
             .iter()

@@ -17,7 +17,7 @@ async fn reached(world: &World, name: &str, targets: &[&str]) -> usize {
     let fetch = |target| {
         format!("busybox timeout {seconds} wget -qO- http://{target}:8080/ >> /dev/termination-log & ")
     };
-    let first = targets.iter().map(fetch).into_iter().collect::<String>() + "wait";
+    let first = targets.iter().map(fetch).collect::<String>() + "wait";
     let pod = json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": name, "namespace": "default", "labels": {"app": name}},
         "spec": {"nodeName": world.config.node_name,

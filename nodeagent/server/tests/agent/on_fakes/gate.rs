@@ -319,7 +319,7 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
         .expect("pods");
     let held = pods.values().filter(|pod| pod.containers.is_empty());
     assert_eq!(
-        held.map(|pod| pod.name.as_str()).into_iter().collect::<Vec<_>>(),
+        held.map(|pod| pod.name.as_str()).collect::<Vec<_>>(),
         ["guarded-n1"]
     );
     assert_eq!(kernel.containers_at_first("insert rule"), Some(0));

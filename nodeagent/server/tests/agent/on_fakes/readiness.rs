@@ -112,7 +112,6 @@ async fn after_a_power_cut_sandboxes_wait_for_the_network_unless_they_use_the_ho
             .running()
             .into_iter()
             .map(|(_, pod, _)| pod)
-            .into_iter()
             .collect::<Vec<_>>()
     };
     let has_waited = |name: &str| {

@@ -30,7 +30,6 @@ async fn a_nodes_overwritten_status_is_repaired_but_a_deleted_node_stays_away() 
         api.list("events")
             .into_iter()
             .filter(|event| event["reason"] == reason)
-            .into_iter()
             .collect::<Vec<_>>()
     };
     eventually("a ready node", || !events("NodeReady").is_empty()).await;

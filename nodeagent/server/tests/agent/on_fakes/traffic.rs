@@ -234,9 +234,10 @@ async fn a_pod_that_starts_within_a_second_has_no_status_written_before_its_cont
             .into_iter()
             .filter_map(|pod| pod["status"]["conditions"].as_array())
             .flatten();
-        match conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "False") {
-            true => Err("a status without a sandbox".into()),
-            false => Ok(()),
+        if conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "False") {
+            Err("a status without a sandbox".into())
+        } else {
+            Ok(())
         }
     });
     world.start_with_kernel();

@@ -104,13 +104,11 @@ async fn with_se_linux_the_runtime_relabels_all_mounts_but_those_of_the_host() {
         runs(&world, "c").await;
         let mounts = world.runtime.configuration("c").expect("a container").mounts;
         let relabeled = mounts.iter().filter(|mount| mount.relabel);
-        let relabeled: Vec<_> = relabeled
-            .map(|mount| mount.container_path.as_str())
-            .into_iter()
-            .collect();
-        let expected = match has_se_linux {
-            true => "/data /e /part /etc/hosts /dev/termination-log",
-            false => "",
+        let relabeled: Vec<_> = relabeled.map(|mount| mount.container_path.as_str()).collect();
+        let expected = if has_se_linux {
+            "/data /e /part /etc/hosts /dev/termination-log"
+        } else {
+            ""
         };
         assert_eq!(relabeled.join(" "), expected);
     }

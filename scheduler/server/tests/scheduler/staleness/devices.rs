@@ -49,9 +49,10 @@ fn check(write: &Write<'_>) -> Result<(), Violation> {
         users.any(|user| user["uid"] == new["metadata"]["uid"])
             && devices(claim).iter().all(|device| device["pool"] == node)
     });
-    match fits {
-        true => Ok(()),
-        false => Err(format!("{} starts at {node} without its device", write.key.name).into()),
+    if fits {
+        Ok(())
+    } else {
+        Err(format!("{} starts at {node} without its device", write.key.name).into())
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn vacate(root: &Path) -> io::Result<()> {
     for _ in 0..ROUNDS {
         let members = fs::read_to_string(root.join("cgroup.procs"))?;
         // Processes of other pid namespaces are listed as 0.
-        let members: Vec<_> = members.lines().filter(|pid| *pid != "0").into_iter().collect();
+        let members: Vec<_> = members.lines().filter(|pid| *pid != "0").collect();
         if members.is_empty() {
             break;
         }

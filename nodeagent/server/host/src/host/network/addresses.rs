@@ -19,12 +19,12 @@ pub async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     let _guard = ONE_AT_A_TIME.lock().await;
     let links = links().await?;
     let loopback = links.get("lo").cloned().unwrap_or_default();
-    let present: Vec<_> = loopback.subnets().into_iter().collect();
+    let present: Vec<_> = loopback.subnets().collect();
     let labelled = loopback
         .addresses
         .iter()
         .filter(|address| address.label.as_deref() == Some(LABEL));
-    let labelled: Vec<_> = labelled.map(|address| address.net).into_iter().collect();
+    let labelled: Vec<_> = labelled.map(|address| address.net).collect();
     let change = |verb, address: Address| Change::Address(verb, "lo".to_owned(), address);
     let wanted: Vec<IpNet> = wanted.iter().copied().map(IpNet::from).collect();
     let stale = labelled.iter().filter(|address| !wanted.contains(address));

@@ -24,13 +24,9 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
             // Delete the pods' ports explicitly, because the kernel removes a namespace's
             // devices only after a delay.
             let ports = cni_cache::ports_of_network(&network).await?.ports;
-            let mut devices: Vec<_> = ports
-                .iter()
-                .map(|port| port.name().to_owned())
-                .into_iter()
-                .collect();
+            let mut devices: Vec<_> = ports.iter().map(|port| port.name().to_owned()).collect();
             devices.extend(cni_cache::shapers_of_network(&network).await?);
-            let removals: Vec<_> = devices.into_iter().map(Change::DeleteLink).into_iter().collect();
+            let removals: Vec<_> = devices.into_iter().map(Change::DeleteLink).collect();
             let _may_be_gone = apply_each(removals).await?;
             // The cache goes last, because it shows which chains and devices are ours.
             cni_cache::forget_network(&network, run_dir).await?;
@@ -54,10 +50,7 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
         // So keep a bridge that still has ports, or that no agent made.
         let unused = [OVERLAY, TUNNEL].into_iter().chain(node_name.map(|_| POD_BRIDGE));
         let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
-        let removals: Vec<_> = unused
-            .map(|name| Change::DeleteLink(name.to_owned()))
-            .into_iter()
-            .collect();
+        let removals: Vec<_> = unused.map(|name| Change::DeleteLink(name.to_owned())).collect();
         apply(removals).await
     })
 }

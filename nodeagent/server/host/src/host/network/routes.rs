@@ -54,7 +54,6 @@ impl KernelRoutes {
         let changes: Vec<_> = cluster
             .iter()
             .map(|range| Change::Route(verb, route(range)))
-            .into_iter()
             .collect();
         // This fails harmlessly if the change was already made.
         if let Err(error) = apply(changes).await {
@@ -96,7 +95,7 @@ impl RouteTable for KernelRoutes {
         let changes = harmful_routes_removal(origin, &own_routes().await?, &links().await?);
         if !changes.is_empty() {
             tracing::warn!(
-                changes = ?changes.iter().map(Change::to_string).into_iter().collect::<Vec<_>>(),
+                changes = ?changes.iter().map(Change::to_string).collect::<Vec<_>>(),
                 "removing routes to pods that take the cluster's own traffic"
             );
         }
@@ -180,11 +179,7 @@ pub(super) async fn set_routes(
     if changes.is_empty() {
         return Ok(rejected);
     }
-    let requests: Vec<_> = changes
-        .iter()
-        .map(|(change, _)| change.clone())
-        .into_iter()
-        .collect();
+    let requests: Vec<_> = changes.iter().map(|(change, _)| change.clone()).collect();
     let results = apply_each(requests).await?;
     if results.iter().all(Result::is_ok) {
         return Ok(rejected);

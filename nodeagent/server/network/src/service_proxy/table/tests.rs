@@ -160,11 +160,7 @@ async fn unanswered_connections_end_soon_after_an_endpoint_is_left_and_at_once_f
     let mut cleanup = pin!(flows.run(&kernel));
     // Returns what has been ended within `wait` of a change.
     let mut ended_with = async |avoided: &[IpNet], pods: &[&str], wait: Duration| {
-        let endpoints: Vec<_> = pods
-            .iter()
-            .map(|pod| json!({"addresses": [pod]}))
-            .into_iter()
-            .collect();
+        let endpoints: Vec<_> = pods.iter().map(|pod| json!({"addresses": [pod]})).collect();
         let slice = json!({"metadata": {"namespace": "ns", "labels": {"kubernetes.io/service-name": "web"}},
             "addressType": "IPv4", "ports": [{"name": "", "port": 80}], "endpoints": endpoints});
         table

@@ -92,11 +92,7 @@ pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
     ] {
         let uids = context.host.list_directory(&pods).await?;
         let plugin = directory::for_plugin(plugin);
-        let parents: Vec<_> = uids
-            .iter()
-            .map(|uid| pods.join(uid).join(&plugin))
-            .into_iter()
-            .collect();
+        let parents: Vec<_> = uids.iter().map(|uid| pods.join(uid).join(&plugin)).collect();
         let sizes = context.host.sizes(&parents).await;
         for (all, size) in parents.iter().zip(sizes) {
             if size != Err(io::ErrorKind::NotFound) {

@@ -48,13 +48,14 @@ impl Worker {
         }
         let objects = self.shared.pulls.last_known.copies();
         let runs = status.phase.as_deref() == Some("Running") && !self.state.is_terminating(&self.model);
-        let wanted = match runs {
-            true => Recorded::Running {
+        let wanted = if runs {
+            Recorded::Running {
                 version: self.model.pod.metadata.resource_version.clone(),
                 status: Arc::clone(status),
                 objects: Arc::clone(&objects),
-            },
-            false => Recorded::Nothing,
+            }
+        } else {
+            Recorded::Nothing
         };
         let is_new_pod =
             self.recorded == Recorded::Unknown && self.observed.is_empty() && !self.state.removed;
