@@ -112,7 +112,7 @@ fn watch_event() -> Value {
         "description": "Event represents a single event to a watched resource.",
         "required": ["type", "object"],
         "properties": {"type": {"type": "string", "default": ""}, "object": object},
-        KINDS: kinds.into_iter().collect(),
+        KINDS: kinds.into_iter().collect::<Vec<_>>(),
     })
 }
 

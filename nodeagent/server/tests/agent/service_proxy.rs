@@ -138,7 +138,6 @@ impl World {
                 let words: Vec<_> = line.split([' ', '/']).filter(|word| !word.is_empty()).collect();
                 format!("local {} dev {} ", words[3], words[1])
             })
-            .into_iter()
             .collect();
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {

@@ -154,12 +154,7 @@ fn object_text<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> Strin
 }
 
 fn list_text(items: &[Value], text: impl Fn(&Value) -> String) -> Option<String> {
-    (!items.is_empty()).then(|| {
-        format!(
-            "[{}]",
-            items.iter().map(text).into_iter().collect::<Vec<_>>().join(",")
-        )
-    })
+    (!items.is_empty()).then(|| format!("[{}]", items.iter().map(text).collect::<Vec<_>>().join(",")))
 }
 
 /// Writes the fields `names` of an object, if it has them.

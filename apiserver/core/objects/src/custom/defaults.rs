@@ -51,7 +51,6 @@ impl Walk {
                 .copied()
                 .chain([step])
                 .filter(|_| is_own)
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         if let Some(items) = subschema(schema, Props::ITEMS) {

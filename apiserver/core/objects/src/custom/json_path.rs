@@ -86,7 +86,7 @@ impl Step {
                     .zip(end)
                     .and_then(|(start, end)| list.get(start..end))
                     .unwrap_or_default()
-                    .into_iter()
+                    .iter()
                     .collect::<Vec<_>>()
             }
             (Self::All, Value::Array(list)) => list.iter().collect(),

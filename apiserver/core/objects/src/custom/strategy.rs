@@ -35,7 +35,7 @@ impl CustomStrategy {
         if let Some(old) = old.filter(|_| !embedded_errors.is_empty()) {
             // A stored object may have invalid metadata here, and may keep those errors.
             let known = embedded::validate(root, old, &FieldPath::default());
-            let known: BTreeSet<_> = known.iter().map(FieldError::to_string).into_iter().collect();
+            let known: BTreeSet<_> = known.iter().map(FieldError::to_string).collect();
             embedded_errors.retain(|error| !known.contains(&error.to_string()));
         }
         errors.extend(embedded_errors);

@@ -360,7 +360,6 @@ impl Walk {
             nodes
                 .iter()
                 .map(|node| self.alternative(node, value, name))
-                .into_iter()
                 .collect::<Vec<_>>()
         });
         let valid = |outcomes: &[Outcome]| outcomes.iter().filter(|outcome| outcome.is_valid()).count();

@@ -140,6 +140,6 @@ fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&st
         let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
         rules
             .policies()
-            .set(policies.iter().map(policy).into_iter().collect::<Value>());
+            .set(policies.iter().map(policy).collect::<Value>());
     }
 }

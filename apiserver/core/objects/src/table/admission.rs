@@ -57,7 +57,6 @@ fn go_selector(selector: LabelSelector<'_>) -> String {
     let labels = selector.match_labels().iter();
     let labels = labels
         .map(|(key, value)| format!("{key}: {value},"))
-        .into_iter()
         .collect::<Vec<_>>()
         .concat();
     let expressions = selector.match_expressions().iter().map(|expression| {

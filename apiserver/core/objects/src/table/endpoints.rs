@@ -45,9 +45,12 @@ fn addresses(endpoints: Endpoints<'_>) -> String {
             all.extend(ips.clone().map(str::to_owned));
         }
         for port in subset.ports() {
-            all.extend(ips.clone().map(|ip| match ip.contains(':') {
-                true => format!("[{ip}]:{}", port.port()),
-                false => format!("{ip}:{}", port.port()),
+            all.extend(ips.clone().map(|ip| {
+                if ip.contains(':') {
+                    format!("[{ip}]:{}", port.port())
+                } else {
+                    format!("{ip}:{}", port.port())
+                }
             }));
         }
     }

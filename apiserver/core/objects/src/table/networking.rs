@@ -29,7 +29,6 @@ pub const INGRESSES: Printer = Printer {
             joined(
                 addresses
                     .filter(|address| !address.is_empty())
-                    .into_iter()
                     .collect::<BTreeSet<_>>(),
                 ""
             ),

@@ -24,7 +24,6 @@ pub const BINDINGS: Printer = Printer {
                     "ServiceAccount" => format!("{}/{}", s.namespace(), s.name()),
                     _ => s.name().to_owned(),
                 })
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(", ")
         };

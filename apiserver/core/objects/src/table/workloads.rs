@@ -216,7 +216,7 @@ fn autoscaler(object: &Value, now: Timestamp) -> Vec<Value> {
     let metrics = spec.metrics().iter().enumerate();
     let targets =
         metrics.map(|(i, metric)| target(metric, status.current_metrics().get(i).unwrap_or_default()));
-    let shown = targets.take(2).into_iter().collect::<Vec<_>>().join(", ");
+    let shown = targets.take(2).collect::<Vec<_>>().join(", ");
     let targets = match spec.metrics().len() {
         0 => NONE.to_owned(),
         1 | 2 => shown,

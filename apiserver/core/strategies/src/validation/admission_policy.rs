@@ -267,12 +267,7 @@ fn expression<'a, V: View<'a>>(
         (Ok(program), _) if types.is_empty() || types.contains(program.ty()) => return None,
         (Ok(program), [only]) => format!("must evaluate to {only} but got {}", program.ty()),
         (Ok(program), _) => {
-            let types = types
-                .iter()
-                .map(Type::to_string)
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(" ");
+            let types = types.iter().map(Type::to_string).collect::<Vec<_>>().join(" ");
             format!("must evaluate to one of [{types}] but got {}", program.ty())
         }
     };

@@ -172,7 +172,7 @@ pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
         let added = check::ratchet(new, old, |(object, known)| {
             validate(object, options(Depth::AllErrors, known))
         });
-        let texts: BTreeSet<_> = added.iter().map(FieldError::to_string).into_iter().collect();
+        let texts: BTreeSet<_> = added.iter().map(FieldError::to_string).collect();
         errors.retain(|error| texts.contains(&error.to_string()));
         if errors.is_empty() {
             errors = added;

@@ -75,9 +75,12 @@ pub(super) fn review_versions(versions: List<'_, &str>, if_empty: &str, path: &F
         return vec![FieldError::required(path, if_empty)];
     }
     let mut seen = BTreeSet::new();
-    let mut errors = check::each(versions, path, |version, path| match seen.insert(version) {
-        true => check::dns1035_label(version, path),
-        false => vec![FieldError::invalid(path, version, "duplicate version")],
+    let mut errors = check::each(versions, path, |version, path| {
+        if seen.insert(version) {
+            check::dns1035_label(version, path)
+        } else {
+            vec![FieldError::invalid(path, version, "duplicate version")]
+        }
     });
     if !versions.contains("v1") && !versions.contains("v1beta1") {
         let why = "must include at least one of v1, v1beta1";

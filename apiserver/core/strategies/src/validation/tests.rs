@@ -585,7 +585,6 @@ fn an_invalid_stored_value_may_move_but_not_multiply() {
         let peers: Value = cidrs
             .iter()
             .map(|cidr| json!({"ipBlock": {"cidr": cidr}}))
-            .into_iter()
             .collect();
         json!({"spec": {"ingress": [{"from": peers}]}})
     };

@@ -78,7 +78,6 @@ fn template(mut pod: Edit<'_, PodTemplateSpec<'static>>, old: PodTemplateSpec<'_
     for key in INIT_CONTAINER_ANNOTATIONS
         .into_iter()
         .filter(is_added)
-        .into_iter()
         .collect::<Vec<_>>()
     {
         pod.metadata().map_mut(ObjectMeta::ANNOTATIONS).remove(key);

@@ -54,7 +54,6 @@ fn an_established_definition_keeps_what_its_objects_are_stored_by() {
     let fields: Vec<_> = update(&new, &old)
         .iter()
         .map(|error| error.field.to_string())
-        .into_iter()
         .collect();
     assert_eq!(
         fields,

@@ -51,9 +51,10 @@ pub(super) fn validate(spec: Spec<'_>, options: Options<'_>, path: &FieldPath) -
         if !root.is_set() {
             errors.push(FieldError::required(&own.child("schema.openAPIV3Schema"), ""));
         } else if let Some(path) = holder(same_schema) {
-            let (field, status) = match same_schema {
-                true => ("validation", versions.iter().any(has_status)),
-                false => ("schema", has_status(version)),
+            let (field, status) = if same_schema {
+                ("validation", versions.iter().any(has_status))
+            } else {
+                ("schema", has_status(version))
             };
             errors.extend(schema::validate(
                 root,
@@ -82,14 +83,7 @@ pub(super) fn validate(spec: Spec<'_>, options: Options<'_>, path: &FieldPath) -
         }
     }
     let mut fail = |why: &str| errors.push(FieldError::invalid(&list_path, names(spec), why));
-    if versions
-        .iter()
-        .map(Version::name)
-        .into_iter()
-        .collect::<BTreeSet<_>>()
-        .len()
-        != versions.len()
-    {
+    if versions.iter().map(Version::name).collect::<BTreeSet<_>>().len() != versions.len() {
         fail("must contain unique version names");
     }
     if versions.iter().filter(|version| version.storage()).count() != 1 {
@@ -128,7 +122,7 @@ pub(super) fn stored(crd: Crd<'_>) -> ErrorList {
         })
         .into_iter()
         .collect();
-    let known: BTreeSet<_> = versions.iter().map(Version::name).into_iter().collect();
+    let known: BTreeSet<_> = versions.iter().map(Version::name).collect();
     for (name, path) in check::items(stored, &path).filter(|(name, _)| !known.contains(name)) {
         let why = format!(
             "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until \

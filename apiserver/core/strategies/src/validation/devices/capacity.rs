@@ -60,7 +60,6 @@ fn values(
     let values = policy.valid_values().as_slice().iter();
     let values: Vec<_> = values
         .map(|value| amount(Some(value)).unwrap_or_default())
-        .into_iter()
         .collect();
     if let Some(error) = check::at_most(values.len(), MAX_VALUES, path) {
         return vec![error];

@@ -170,7 +170,6 @@ fn claims(status: PodStatus<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorLi
         spec.resource_claims()
             .iter()
             .map(|claim| claim.name())
-            .into_iter()
             .collect::<BTreeSet<_>>()
     });
     for (claim, path) in items(
