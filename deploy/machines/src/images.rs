@@ -38,7 +38,7 @@ pub async fn load(
     // it is outdated.
     Catalog::change(&access.client, |catalog| catalog.load(&file, now)).await?;
     let kept = own_server_data(access)?
-        .map(|data| keep(&data, archive))
+        .map(|data| keep_as(&data, &file, archive))
         .transpose()?;
     let mut names = None;
     let mut reached = Vec::new();
@@ -251,9 +251,14 @@ fn file_name(archive: &[u8]) -> String {
 }
 
 fn keep(server_data: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
+    keep_as(server_data, &file_name(archive), archive)
+}
+
+/// Like [`keep`], for a caller that has hashed the archive already.
+fn keep_as(server_data: &Path, name: &str, archive: &[u8]) -> anyhow::Result<PathBuf> {
     let directory = kept(server_data);
     files::chosen_directory(&directory)?;
-    let file = directory.join(file_name(archive));
+    let file = directory.join(name);
     files::write(&file, archive, files::SECRET)?;
     Ok(file)
 }
