@@ -3,10 +3,15 @@
 //! Their flags go into `server.yaml` and `agent.yaml`, because only a process that runs from such a
 //! file follows `trireme apply`. The files' other keys stay, and later starts change nothing.
 //!
-//! The real commands aren't used, because this is the cluster that users create most often. With its checks and
-//! its separate start of the store, `init --no-node` has its API ready after 1.9 s instead of 1.2 s, and `join`
-//! adds 0.6 s more, on two busy cores where all of `trireme up` takes 3.9 s. Both also stay as supervisors, with
-//! 18 MB and 13 MB for each node, beside the 65 MB that Trireme's processes have in a cluster of one node.
+//! The real commands aren't used, because this is the cluster that users create most often. They check the machine
+//! again, start the store twice, and stay as supervisors. These figures are of an unoptimised build on two busy cores:
+//!
+//! | | with this module | with `init --no-node` and `join` |
+//! |---|---|---|
+//! | the first API server is ready | 1.2 s | 1.9 s |
+//! | `trireme node add` | 2.5 s | 3.2 s |
+//! | memory of the server | 40 MB | 58 MB |
+//! | memory of a node, without its runtime | 25 MB | 38 MB |
 
 use super::Cluster;
 use crate::profile::Machine;
