@@ -37,7 +37,6 @@ impl Settings {
             .chain(folder.map(|folder| folder.display().to_string()));
         places
             .map(|place| format!("NOT RESTORED: backups to {place}, which belongs to the original"))
-            .into_iter()
             .collect()
     }
 

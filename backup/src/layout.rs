@@ -173,7 +173,6 @@ pub fn expired(all: &[Backup], cluster: u64, keep: usize) -> Vec<(Backup, i64)> 
         .iter()
         .copied()
         .filter(|backup| backup.cluster == cluster)
-        .into_iter()
         .collect();
     own.sort();
     let (old, kept) = own.split_at(own.len().saturating_sub(keep));

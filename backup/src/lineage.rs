@@ -67,7 +67,7 @@ pub fn choose(periods: &[Period], at: Timestamp) -> Result<u64, Ambiguous> {
 
 /// Returns a table, with the oldest period first.
 pub fn describe(periods: &[Period]) -> String {
-    let mut periods: Vec<_> = periods.into_iter().collect();
+    let mut periods: Vec<_> = periods.iter().collect();
     periods.sort_by_key(|period| period.from);
     let rows = periods.into_iter().map(
         |Period {

@@ -132,7 +132,7 @@ impl NamedFiles {
     /// Writes the files that this machine lacks.
     /// Returns a notice for each file that exists and differs or can't be read, and for each unparsable copy.
     pub fn put_back(&self) -> anyhow::Result<Vec<String>> {
-        let mut remarks: Vec<_> = self.unparsable().into_iter().collect();
+        let mut remarks: Vec<_> = self.unparsable().collect();
         for (path, file) in &self.0 {
             let Some(content) = &file.content else { continue };
             let content = STANDARD.decode(content);
@@ -225,7 +225,7 @@ mod tests {
         named.add("authorization-config", &at("top"), Path::new("/"));
         named.add("token-auth-file", &at("key"), Path::new("/"));
         let saved: NamedFiles = serde_json::from_value(serde_json::json!(named)).unwrap();
-        let warnings: Vec<_> = saved.warnings().into_iter().collect();
+        let warnings: Vec<_> = saved.warnings().collect();
         assert!(
             matches!(&warnings[..], [one] if one.contains("webhook")),
             "{warnings:?}"

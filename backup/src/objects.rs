@@ -104,11 +104,7 @@ fn without_token(secret: Value, _: Timestamp) -> Value {
 /// Without a node's address, nobody calls its agent or routes to its pods. CNI plugins note it in annotations.
 /// Without its ids, no driver or autoscaler finds its machine.
 fn without_addresses(mut node: Value, _: Timestamp) -> Value {
-    let addresses: Vec<_> = addresses(&node)
-        .iter()
-        .map(ToString::to_string)
-        .into_iter()
-        .collect();
+    let addresses: Vec<_> = addresses(&node).iter().map(ToString::to_string).collect();
     let has_address = |text: &str| addresses.iter().any(|address| text.contains(address));
     if let Some(Value::Object(annotations)) = node.pointer_mut("/metadata/annotations") {
         annotations.retain(|_, value| !value.as_str().is_some_and(has_address));

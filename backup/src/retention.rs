@@ -42,7 +42,7 @@ mod tests {
         };
         let at = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
         let oldest_kept = |hours: &[i64]| {
-            let backups: Vec<_> = hours.iter().map(|hour| (at(*hour), ())).into_iter().collect();
+            let backups: Vec<_> = hours.iter().map(|hour| (at(*hour), ())).collect();
             hours[hours.len() - kept(&policy, &backups)]
         };
         assert_eq!(oldest_kept(&[0, 6, 12, 18]), 6);

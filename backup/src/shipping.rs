@@ -305,7 +305,7 @@ impl Shipper<'_> {
         progress::succeeded(self.client, Work::Bucket, newest.time).await?;
         let all = backups(&self.bucket).await?;
         let own = all.iter().filter(|backup| backup.cluster == self.cluster);
-        let own: Vec<_> = own.map(|backup| (backup.time, backup.keys)).into_iter().collect();
+        let own: Vec<_> = own.map(|backup| (backup.time, backup.keys)).collect();
         let keep = retention::kept(&self.settings.policy, &own);
         for (old, unneeded) in layout::expired(&all, self.cluster, keep) {
             // The backup goes last, so that an interrupted removal is repeated.

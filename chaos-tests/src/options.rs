@@ -105,7 +105,7 @@ impl Options {
         let mut kinds = TenantKind::value_variants().to_vec();
         kinds.retain(|kind| *kind != TenantKind::Applications);
         kinds.sort_by_cached_key(|_| random.u64());
-        let mut tenants: BTreeSet<_> = kinds.into_iter().take(few(0..4)).into_iter().collect();
+        let mut tenants: BTreeSet<_> = kinds.into_iter().take(few(0..4)).collect();
         // Tenants take the place of other users, so that all worlds cost about the same.
         workload.deployments = workload.deployments.saturating_sub(tenants.len()).max(1);
         if tenants.len() > 1 {
@@ -142,7 +142,6 @@ impl Options {
         self.tenants
             .iter()
             .map(ToString::to_string)
-            .into_iter()
             .collect::<Vec<_>>()
             .join(",")
     }

@@ -128,11 +128,7 @@ mod tests {
                     )
                     .is_err()
                 });
-                stalled
-                    .map(|machine| machine.name)
-                    .into_iter()
-                    .collect::<Vec<_>>()
-                    .join(" ")
+                stalled.map(|machine| machine.name).collect::<Vec<_>>().join(" ")
             };
             assert_eq!(stalled(2, 0), expected);
             assert_eq!(stalled(2, 5), "");

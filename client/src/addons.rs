@@ -205,7 +205,6 @@ async fn list(options: &List, cluster: &dyn Cluster) -> anyhow::Result<()> {
             description: feature.description,
             images: Vec::new(),
         })
-        .into_iter()
         .collect();
     for (addon, (state, images)) in ADDONS.iter().zip(states) {
         rows.push(Row {

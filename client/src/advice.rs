@@ -60,12 +60,12 @@ pub fn quoted(words: &[String]) -> String {
             format!("'{}'", word.replace('\'', r"'\''"))
         }
     };
-    words.iter().map(quote).into_iter().collect::<Vec<_>>().join(" ")
+    words.iter().map(quote).collect::<Vec<_>>().join(" ")
 }
 
 impl Names {
     fn in_text(&self, text: &str) -> String {
-        let mut parts: Vec<_> = text.split('`').map(str::to_owned).into_iter().collect();
+        let mut parts: Vec<_> = text.split('`').map(str::to_owned).collect();
         for index in (1..parts.len() - 1).step_by(2) {
             if let Some(deletion) = self.local_deletion(&parts[index]) {
                 parts[index] = deletion;
@@ -81,11 +81,7 @@ impl Names {
 
     /// Returns what replaces `trireme remove` in a local cluster, whose profile must forget the machine too.
     fn local_deletion(&self, line: &str) -> Option<String> {
-        let words: Vec<_> = line
-            .split(' ')
-            .filter(|word| *word != "--server")
-            .into_iter()
-            .collect();
+        let words: Vec<_> = line.split(' ').filter(|word| *word != "--server").collect();
         match words[..] {
             ["trireme", "remove", name] if self.is_local => Some(format!("trireme node delete {name}")),
             _ => None,

@@ -105,7 +105,6 @@ impl Subject {
         let given = fields.iter().filter(|(_, value)| !value.is_empty());
         given
             .map(|(key, value)| format!("{key}={}", escaped(value)))
-            .into_iter()
             .collect::<Vec<_>>()
             .join("&")
     }

@@ -257,8 +257,8 @@ impl Operator {
                 .filter(|boat| boat.labels().get(FLEET) == Some(&uid))
                 .collect());
         }
-        let of_fleet = ListParams::default().labels(&format!("{FLEET}={uid}"));
-        Ok(self.api("Boat", fleet).list(&of_fleet).await?.items)
+        let in_fleet = ListParams::default().labels(&format!("{FLEET}={uid}"));
+        Ok(self.api("Boat", fleet).list(&in_fleet).await?.items)
     }
 
     async fn create(&self, fleet: &DynamicObject, spec: Value) -> kube::Result<DynamicObject> {

@@ -199,13 +199,7 @@ fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: 
     if before.len() == after.len() && before.iter().all(|name| after.contains(&name)) {
         return false;
     }
-    let after = (!after.is_empty()).then(|| {
-        after
-            .into_iter()
-            .map(str::to_owned)
-            .into_iter()
-            .collect::<Vec<_>>()
-    });
+    let after = (!after.is_empty()).then(|| after.into_iter().map(str::to_owned).collect::<Vec<_>>());
     match after {
         Some(after) => Object::edit(object).metadata().finalizers().set(after),
         None => drop(Object::edit(object).metadata().remove(ObjectMeta::FINALIZERS)),

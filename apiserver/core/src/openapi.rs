@@ -156,12 +156,7 @@ impl OpenApi {
     /// A URL that `is_proxied` gets no hash, because the aggregated server would redirect to its own.
     pub fn v3_index(&self, is_proxied: &dyn Fn(&str) -> bool) -> Document {
         let url = |path: &str| ["/openapi/v3/", path].concat();
-        let proxied: Vec<_> = self
-            .entries
-            .keys()
-            .map(|path| is_proxied(&url(path)))
-            .into_iter()
-            .collect();
+        let proxied: Vec<_> = self.entries.keys().map(|path| is_proxied(&url(path))).collect();
         let mut last = self.v3_index.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, index)) = last.as_ref().filter(|(known, _)| *known == proxied) {
             return index.clone();

@@ -75,9 +75,10 @@ fn with_condition(schema: &Value, level_exists: impl Fn(&str) -> bool, now: &str
         .spec()
         .priority_level_configuration()
         .name();
-    let (status, reason, end) = match level_exists(level) {
-        true => ("False", "Found", "and it exists"),
-        false => ("True", "NotFound", "but there is no such object"),
+    let (status, reason, end) = if level_exists(level) {
+        ("False", "Found", "and it exists")
+    } else {
+        ("True", "NotFound", "but there is no such object")
     };
     let message =
         format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {end}");

@@ -265,7 +265,6 @@ fn list_at(call: &mut Call, revision: u64) -> Result<(), ApiError> {
         .query()
         .split('&')
         .filter(is_kept)
-        .into_iter()
         .collect::<Vec<_>>()
         .join("&");
     let path = call.parts.uri.path();
@@ -287,9 +286,10 @@ async fn created(response: &mut Response) -> Result<Option<Created>, ApiError> {
 
 /// Returns `None` for an object that isn't stored, such as a review.
 fn identify(body: &[u8]) -> Result<Option<Created>, ApiError> {
-    let response = match protobuf::is_protobuf(body) {
-        true => protobuf::decode(body).map_err(ApiError::internal)?.1,
-        false => parse_yaml(body, None).map_err(ApiError::internal)?.value,
+    let response = if protobuf::is_protobuf(body) {
+        protobuf::decode(body).map_err(ApiError::internal)?.1
+    } else {
+        parse_yaml(body, None).map_err(ApiError::internal)?.value
     };
     let is_table = response["kind"] == "Table" && response.get("columnDefinitions").is_some();
     let object = match &response["rows"][0]["object"] {

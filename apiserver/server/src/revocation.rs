@@ -61,9 +61,10 @@ impl Revocations {
 
     /// Whether the request may be served without the list.
     fn can_do_without(&self, info: &RequestInfo) -> bool {
-        let reports_outage = match info.is_resource_request {
-            true => info.api_group.is_empty() && info.resource == "componentstatuses",
-            false => info.verb == "get" && OUTAGE_PATHS.contains(&info.path.as_str()),
+        let reports_outage = if info.is_resource_request {
+            info.api_group.is_empty() && info.resource == "componentstatuses"
+        } else {
+            info.verb == "get" && OUTAGE_PATHS.contains(&info.path.as_str())
         };
         is_health_check(info) || (reports_outage && !self.is_damaged())
     }

@@ -31,9 +31,10 @@ pub(crate) struct Turns {
 
 impl Lane {
     pub(crate) async fn for_user(state: &State, user: &UserInfo) -> Result<Self, ApiError> {
-        Ok(match may_get(state, user, STORE_PATH).await? {
-            true => Self::Operators,
-            false => Self::Tenants,
+        Ok(if may_get(state, user, STORE_PATH).await? {
+            Self::Operators
+        } else {
+            Self::Tenants
         })
     }
 }

@@ -40,7 +40,7 @@ fn check_updates(changes: &[Change]) -> Result<(), Violation> {
             let is_old = |pod: &Value| text(pod, IMAGE) != text(&set["spec"]["template"], IMAGE);
             if change.ends_availability() && change.before.as_ref().is_some_and(is_old) {
                 let available = pods.0.values().filter(|pod| is_available(pod));
-                let served: BTreeSet<_> = available.map(|pod| text(pod, TARGET)).into_iter().collect();
+                let served: BTreeSet<_> = available.map(|pod| text(pod, TARGET)).collect();
                 let needed = number(set, "/status/desiredNumberScheduled")
                     - number(set, "/spec/updateStrategy/rollingUpdate/maxUnavailable");
                 let holds = served.len() >= usize::try_from(needed).unwrap_or(0);

@@ -49,7 +49,7 @@ pub(super) async fn run(tenant: &Tenant) {
     let is_tidy = async || {
         let status = tenant.get(&path).await?["status"].take();
         ensure!(items(&status, "/active").is_empty(), "{status}");
-        let outcomes: Vec<_> = tenant.list(JOBS).await?.iter().map(outcome).into_iter().collect();
+        let outcomes: Vec<_> = tenant.list(JOBS).await?.iter().map(outcome).collect();
         ensure!(matches!(outcomes[..], [] | [Some("Complete")]), "{outcomes:?}");
         Ok(())
     };

@@ -46,7 +46,6 @@ async fn drain(tenant: &Tenant, pods: &[Value]) {
         pods.iter()
             .filter(|pod| text(pod, "/spec/nodeName") == *node)
             .map(uid)
-            .into_iter()
             .collect::<Vec<_>>()
     };
     let Some(node) = tenant.nodes.iter().max_by_key(|node| on(node).len()) else {

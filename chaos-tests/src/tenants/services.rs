@@ -65,10 +65,9 @@ fn compare(pods: &[Value], replicas: usize, slices: &Informer<EndpointSlice>) ->
     let wanted: BTreeSet<_> = pods
         .iter()
         .map(|pod| (text(pod, "/status/podIP"), true))
-        .into_iter()
         .collect();
     let slices = slices.store().list_namespace("services");
-    let slices: Vec<_> = slices.iter().map(|slice| json!(**slice)).into_iter().collect();
+    let slices: Vec<_> = slices.iter().map(|slice| json!(**slice)).collect();
     let endpoints = slices.iter().flat_map(|slice| items(slice, "/endpoints"));
     let found = endpoints.map(|endpoint| {
         (

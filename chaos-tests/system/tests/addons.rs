@@ -179,7 +179,7 @@ fn load_images(world: &World) {
     let debian = Path::new(&programs).join("deb");
     let list: Vec<Value> = serde_json::from_str(&world.trireme(&["addons", "list", "-o", "json"])).unwrap();
     let names = list.iter().flat_map(|addon| addon["images"].as_array().unwrap());
-    let names: BTreeSet<_> = names.map(|name| name.as_str().unwrap()).into_iter().collect();
+    let names: BTreeSet<_> = names.map(|name| name.as_str().unwrap()).collect();
     for name in names {
         let (program, _) = name.rsplit('/').next().unwrap().split_once(':').unwrap();
         let (file, inside) = match program {

@@ -99,7 +99,7 @@ impl Drains {
     }
 
     pub async fn end_all(&self) {
-        let nodes: Vec<_> = self.active.borrow().keys().cloned().into_iter().collect();
+        let nodes: Vec<_> = self.active.borrow().keys().cloned().collect();
         for node in nodes {
             self.end(&node).await;
         }

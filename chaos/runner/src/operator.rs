@@ -64,7 +64,6 @@ pub async fn test(
             kinds
                 .iter()
                 .map(ToString::to_string)
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(",")
         ),
@@ -239,7 +238,6 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
             .watched
             .iter()
             .map(String::as_str)
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", "),
     };
@@ -312,7 +310,6 @@ impl Search<'_> {
         let chosen = |kept: &[usize]| {
             kept.iter()
                 .map(|index| failure.faults[*index].clone())
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         // A trial that passes is quick, and one that fails waits for `--max-recovery`.
@@ -348,7 +345,7 @@ impl Search<'_> {
             Some(resource) => format!("{} of {resource}", fault.kind),
             None => fault.kind.to_string(),
         };
-        let mut kinds: Vec<_> = faults.iter().map(describe).into_iter().collect();
+        let mut kinds: Vec<_> = faults.iter().map(describe).collect();
         kinds.sort();
         kinds.dedup();
         let what = match faults {

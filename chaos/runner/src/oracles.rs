@@ -232,20 +232,13 @@ async fn count_pods(
                 Err(error) => census.lock().gap = Some(explain(&error)),
             }
         }
-        let processes = Sandbox::processes_of(
-            &pods
-                .iter()
-                .map(|(_, sandbox)| sandbox)
-                .into_iter()
-                .collect::<Vec<_>>(),
-        );
+        let processes = Sandbox::processes_of(&pods.iter().map(|(_, sandbox)| sandbox).collect::<Vec<_>>());
         let running = pods
             .iter()
             .zip(processes)
             .filter(|(_, processes)| !processes.is_empty());
         let running: Vec<_> = running
             .map(|((node, sandbox), _)| (*node, sandbox.name.clone()))
-            .into_iter()
             .collect();
         let number = running.len();
         let written = writers.lock().check(&running, journal.now());

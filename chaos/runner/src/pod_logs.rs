@@ -61,12 +61,7 @@ impl PodLogs {
             life.state(Duration::MAX)
                 .is_some_and(|state| state.phase != Phase::Gone)
         };
-        let mut pods: Vec<_> = roster
-            .notable(usize::MAX)
-            .into_iter()
-            .filter(exists)
-            .into_iter()
-            .collect();
+        let mut pods: Vec<_> = roster.notable(usize::MAX).into_iter().filter(exists).collect();
         pods.sort_by_key(|life| life.states.len() == 1);
         pods.truncate(MAX_PODS);
         let reading = futures::stream::iter(pods).for_each_concurrent(PARALLEL_PODS, |life| async {

@@ -73,12 +73,7 @@ impl Readiness {
                             let names = lacks.iter().map(|lack| Backends::Workload(lack.workload.clone()));
                             journal.set_backends(series, names);
                         }
-                        let named: Vec<_> = lacks
-                            .iter()
-                            .take(MAX_NAMED)
-                            .map(|lack| &*lack.message)
-                            .into_iter()
-                            .collect();
+                        let named: Vec<_> = lacks.iter().take(MAX_NAMED).map(|lack| &*lack.message).collect();
                         journal.note(series, from, (!named.is_empty()).then(|| named.join("; ")));
                     }
                     Err(error) => journal.note_inconclusive(series, from, explain(&error)),

@@ -176,11 +176,7 @@ impl Wanted {
             bail!("no addon `{name}`; `trireme addons list` lists them");
         }
         let is_named = |known: &str| names.iter().any(|name| name == known);
-        let built_in: Vec<_> = BUILT_IN
-            .iter()
-            .filter(|feature| is_named(feature.name))
-            .into_iter()
-            .collect();
+        let built_in: Vec<_> = BUILT_IN.iter().filter(|feature| is_named(feature.name)).collect();
         let parts = built_in.iter().filter_map(|feature| match feature.switch {
             Switch::Of(part) => Some(part),
             Switch::AlwaysOn | Switch::NotIncluded => None,

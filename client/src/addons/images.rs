@@ -29,7 +29,7 @@ impl Images {
     /// # Errors
     /// When a replacement is for none of these public images.
     pub fn check(&self, public: &[String]) -> anyhow::Result<()> {
-        let mut programs: Vec<_> = public.iter().map(|image| program(image)).into_iter().collect();
+        let mut programs: Vec<_> = public.iter().map(|image| program(image)).collect();
         programs.sort_unstable();
         programs.dedup();
         for (name, _) in &self.replacements {

@@ -118,7 +118,7 @@ impl Manifest {
                 "apiVersion": "v1",
                 "kind": "ConfigMap",
                 "metadata": {"name": format!("trireme-{}", addon.name)},
-                "data": addon.files.iter().copied().into_iter().collect::<BTreeMap<_, _>>(),
+                "data": addon.files.iter().copied().collect::<BTreeMap<_, _>>(),
             });
             objects.push(Object::new(addon, serde_json::from_value(files)?)?);
         }

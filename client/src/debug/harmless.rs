@@ -132,7 +132,7 @@ pub fn reduce_log(log: &str) -> String {
             None => without_span_fields(line),
         };
         let message = entry.split(['=', '"', '{']).next().unwrap_or_default();
-        let head: Vec<_> = message.split_whitespace().take(7).into_iter().collect();
+        let head: Vec<_> = message.split_whitespace().take(7).collect();
         let level = head.iter().position(|word| has(LEVELS, word));
         let is_plain = |word: &&str| PLAIN_SOURCES.split(' ').any(|source| word.starts_with(source));
         match level {

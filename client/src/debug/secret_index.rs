@@ -149,9 +149,10 @@ fn slot(text: &[u8]) -> usize {
 }
 
 fn head_if_packed(text: &str) -> &str {
-    match text.len() > PACKED_BYTES && STANDARD.decode(text).is_ok() {
-        true => &text[..PACKED_HEAD],
-        false => text,
+    if text.len() > PACKED_BYTES && STANDARD.decode(text).is_ok() {
+        &text[..PACKED_HEAD]
+    } else {
+        text
     }
 }
 

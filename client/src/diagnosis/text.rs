@@ -35,7 +35,6 @@ pub fn details(problem: &Problem, log: &[String]) -> Vec<String> {
         .commands
         .iter()
         .map(|line| advice::command(line))
-        .into_iter()
         .collect();
     let sections = [
         ("evidence:", &problem.evidence[..]),

@@ -56,10 +56,7 @@ mod tests {
         let all = lines(Some(&map("1", "a\nb\nc\n")), Some(&map("2", "a\nx\nc\n"))).unwrap();
         let changed = all.iter().filter(|line| line.starts_with(['-', '+']));
         assert_eq!(
-            changed
-                .map(|line| line.replace(' ', ""))
-                .into_iter()
-                .collect::<Vec<_>>(),
+            changed.map(|line| line.replace(' ', "")).collect::<Vec<_>>(),
             ["-b", "+x"]
         );
     }

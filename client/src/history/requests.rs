@@ -46,7 +46,6 @@ impl Query {
         let given = fields.iter().filter(|(_, value)| !value.is_empty());
         let given: Vec<_> = given
             .map(|(key, value)| format!("&{key}={}", escaped(value)))
-            .into_iter()
             .collect();
         format!("{PATH}?limit={limit}&derived={}{}", self.derived, given.concat())
     }

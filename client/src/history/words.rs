@@ -39,14 +39,7 @@ pub fn author(change: &Change) -> String {
         ("", user) => user.to_owned(),
         (impersonator, user) => format!("{impersonator} as {user}"),
     };
-    match change
-        .managers
-        .iter()
-        .cloned()
-        .into_iter()
-        .collect::<Vec<_>>()
-        .join(", ")
-    {
+    match change.managers.iter().cloned().collect::<Vec<_>>().join(", ") {
         managers if managers.is_empty() => user,
         managers => format!("{user} ({managers})"),
     }

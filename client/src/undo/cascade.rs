@@ -70,17 +70,12 @@ pub async fn find(
         .iter()
         .flat_map(|root| root.deletions())
         .map(|entry| entry.change.at.time)
-        .into_iter()
         .collect();
     let (Some(first), Some(last)) = (times.iter().min(), times.iter().max()) else {
         return Ok(cascade);
     };
     let kind = roots[0].deleted().map_or("", built_in_kind);
-    let namespaces: BTreeSet<_> = roots
-        .iter()
-        .map(|root| root.namespace.as_str())
-        .into_iter()
-        .collect();
+    let namespaces: BTreeSet<_> = roots.iter().map(|root| root.namespace.as_str()).collect();
     // The present comes first, so that an object that goes meanwhile is in one of the two lists.
     let mut candidates = existing(client, catalog, &namespaces).await?;
     let only_namespace = namespaces.first().copied().filter(|_| namespaces.len() == 1);

@@ -61,11 +61,7 @@ enum Fate {
 impl Plan {
     pub fn new(cases: &[Case]) -> Self {
         let deleted = cases.iter().filter_map(Case::deleted);
-        let returning: BTreeSet<_> = deleted
-            .filter(|object| !is_derived(object))
-            .map(uid)
-            .into_iter()
-            .collect();
+        let returning: BTreeSet<_> = deleted.filter(|object| !is_derived(object)).map(uid).collect();
         let mut plan = Self::default();
         for case in cases {
             match (&case.earlier, &case.present, &case.extent) {
@@ -176,8 +172,7 @@ fn fate(case: &Case, earlier: &Value, returning: &BTreeSet<&str>) -> Fate {
             Some(Successor::Waiting) => Fate::Written(Action::Bind, present.clone()),
             None if needs_owners(case, earlier, present, returning) => {
                 let mut object = present.clone();
-                object["metadata"]["ownerReferences"] =
-                    json!(owners(earlier).into_iter().collect::<Vec<_>>());
+                object["metadata"]["ownerReferences"] = json!(owners(earlier).collect::<Vec<_>>());
                 Fate::Written(Action::Adopt(present.clone()), object)
             }
             None => fate_of_existing(case, earlier, present),

@@ -32,9 +32,10 @@ pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
         let Action::Update(present) = &step.action else {
             continue;
         };
-        let changed = match step.is_confidential {
-            true => vec!["Its values aren't shown.".to_owned()],
-            false => difference::lines(Some(present), Some(&step.object))?,
+        let changed = if step.is_confidential {
+            vec!["Its values aren't shown.".to_owned()]
+        } else {
+            difference::lines(Some(present), Some(&step.object))?
         };
         lines.extend(changed.iter().map(|line| format!("    {line}")));
     }
@@ -43,7 +44,6 @@ pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
             .derived
             .iter()
             .map(|(resource, count)| format!("{resource} ({count})"))
-            .into_iter()
             .collect();
         lines.push(format!("Left to their controllers: {}", counts.join(", ")));
     }

@@ -133,7 +133,7 @@ impl Survey<'_> {
                 && !matches!(case.extent, Extent::Fields(_))
                 && (case.role != Role::InNamespace || case.namespace.is_empty())
         };
-        let roots: Vec<_> = self.cases.iter().filter(is_root).into_iter().collect();
+        let roots: Vec<_> = self.cases.iter().filter(is_root).collect();
         let cascade = cascade::find(self.client, self.catalog, &roots, self.revision).await;
         let cascade = cascade.context("failed to find what was deleted with it")?;
         self.lost.extend(cascade.unknown);

@@ -193,15 +193,8 @@ mod tests {
             });
             serde_json::from_value(entry).unwrap()
         };
-        last_change(
-            &story
-                .chars()
-                .enumerate()
-                .map(entry)
-                .into_iter()
-                .collect::<Vec<_>>(),
-        )
-        .map(|entry| entry.change.at.revision)
+        last_change(&story.chars().enumerate().map(entry).collect::<Vec<_>>())
+            .map(|entry| entry.change.at.revision)
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub async fn adopt(
     // A controller may have adopted it already.
     let with_owners = |object: &Value| {
         let is_new = |owner: &&Value| owners(object).all(|other| other["uid"] != owner["uid"]);
-        let new: Vec<_> = living.iter().filter(is_new).into_iter().collect();
+        let new: Vec<_> = living.iter().filter(is_new).collect();
         (!new.is_empty()).then(|| owners(object).chain(new).cloned().collect())
     };
     let adopted = follow_up(client, step, present, "ownerReferences", with_owners).await?;

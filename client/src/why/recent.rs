@@ -99,7 +99,6 @@ pub fn lines(problem: &Problem, changes: &[Entry], revisions: &[Revision], now: 
             .keys
             .iter()
             .map(String::as_str)
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         let sentence = format!("revision {} of the settings changed {keys}", changed.revision);
@@ -152,7 +151,7 @@ mod tests {
                     "derived": false, "withoutValues": false,
                 });
                 serde_json::from_value(entry).unwrap()
-            }).into_iter().collect();
+            }).collect();
             let related = related(
                 &serde_json::from_value(problem).unwrap(),
                 &changes,
@@ -161,7 +160,6 @@ mod tests {
             related
                 .iter()
                 .map(|entry| entry.change.at.revision)
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         assert_eq!(

@@ -437,7 +437,6 @@ async fn jobs_end_and_leave_no_finalizer_whatever_happens_to_their_pods() {
         all.await
             .into_iter()
             .map(|pod| pod.metadata.name.unwrap())
-            .into_iter()
             .collect::<Vec<_>>()
     };
     let params = PatchParams::default();

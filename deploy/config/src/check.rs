@@ -112,10 +112,7 @@ impl Findings {
 
     fn lines(&self, least: Severity) -> Vec<String> {
         let found = self.0.iter().filter(|finding| finding.severity >= least);
-        let mut lines: Vec<_> = found
-            .map(|finding| printable(&finding.text))
-            .into_iter()
-            .collect();
+        let mut lines: Vec<_> = found.map(|finding| printable(&finding.text)).collect();
         if lines.len() > MAX_SHOWN {
             let more = lines.split_off(MAX_SHOWN).len();
             lines.push(format!("and {more} more"));

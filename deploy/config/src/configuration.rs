@@ -291,11 +291,11 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     } else if options.address != Ipv4Addr::LOCALHOST {
         config.listen_on_loopback = Some(format!("127.0.0.1:{AGENT_PORT}"));
     }
-    if let Some(seconds) = options.node_lease_duration_seconds {
+    if let Some(seconds) = options.heartbeats.node_lease_duration_seconds {
         config.lease_renewal = Duration::from_secs(seconds.into()) / LEASE_RENEWALS;
         config.lease_renewal_adapts = seconds == DEFAULT_LEASE_SECONDS;
     }
-    config.status_interval = options.node_status_update_frequency;
+    config.status_interval = options.heartbeats.node_status_update_frequency;
     config.cluster_domain.clone_from(&options.network.cluster_domain);
     config.dns_program = Some("/proc/self/exe".into());
     config.own_dns = vec![options.network.dns()?.to_string()];

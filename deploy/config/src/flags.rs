@@ -484,16 +484,9 @@ pub struct Agent {
     #[command(flatten)]
     #[serde(flatten)]
     pub runtime: AgentRuntime,
-    /// Duration of the node's lease in seconds; it is renewed four times in that time. 12 grows up to 40 in a
-    /// cluster of more than 300 nodes, and other values are fixed [default: 12; upstream: 40]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node_lease_duration_seconds: Option<u32>,
-    /// How often the node's status is computed; it is written after a change and every 5 minutes
-    /// [upstream: 10s]
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
-    #[serde(serialize_with = "milliseconds")]
-    pub node_status_update_frequency: Duration,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub heartbeats: Heartbeats,
     #[command(flatten)]
     #[serde(flatten)]
     pub network: ClusterNetwork,
@@ -572,6 +565,31 @@ pub struct Nat {
     #[arg(long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_address: Option<Ipv4Addr>,
+}
+
+/// How often a node reports.
+#[derive(Debug, Clone, PartialEq, Eq, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Heartbeats {
+    /// Duration of the node's lease in seconds; it is renewed four times in that time. 12 grows up to 40 in a
+    /// cluster of more than 300 nodes, and other values are fixed [default: 12; upstream: 40]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_lease_duration_seconds: Option<u32>,
+    /// How often the node's status is computed; it is written after a change and every 5 minutes
+    /// [upstream: 10s]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    #[serde(serialize_with = "milliseconds")]
+    pub node_status_update_frequency: Duration,
+}
+
+impl Default for Heartbeats {
+    fn default() -> Self {
+        Self {
+            node_lease_duration_seconds: None,
+            node_status_update_frequency: Duration::from_secs(5),
+        }
+    }
 }
 
 /// Whether a flag's value is the path of a file.

@@ -59,11 +59,7 @@ pub fn contexts(path: &Path) -> anyhow::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let config = parse(path)?;
-    Ok(config
-        .context_names()
-        .map(str::to_owned)
-        .into_iter()
-        .collect::<Vec<_>>())
+    Ok(config.context_names().map(str::to_owned).collect::<Vec<_>>())
 }
 
 fn parse(path: &Path) -> anyhow::Result<Kubeconfig> {

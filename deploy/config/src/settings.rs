@@ -176,11 +176,8 @@ mod tests {
             .into_iter()
             .flat_map(Command::get_arguments);
         let flags: BTreeSet<_> = all.filter_map(clap::Arg::get_long).chain(["no-node"]).collect();
-        let rows: BTreeSet<_> = TABLE.iter().map(|row| row.key).into_iter().collect();
-        assert_eq!(
-            flags.symmetric_difference(&rows).into_iter().collect::<Vec<_>>(),
-            [&""; 0]
-        );
+        let rows: BTreeSet<_> = TABLE.iter().map(|row| row.key).collect();
+        assert_eq!(flags.symmetric_difference(&rows).collect::<Vec<_>>(), [&""; 0]);
         assert_eq!(rows.len(), TABLE.len());
         for row in TABLE {
             let fits = match row.scope {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::flags::{
     Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, Dedication, ExternalStore,
-    Location, Nat, NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
+    Heartbeats, Location, Nat, NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
 };
 use trireme_config::machine::{Directories, check_name, host_name};
 
@@ -116,6 +116,8 @@ pub struct Machine {
     pub directories: Directories,
     #[command(flatten)]
     pub runtime: AgentRuntime,
+    #[command(flatten)]
+    pub heartbeats: Heartbeats,
     #[arg(skip)]
     pub given: GivenFlags,
 }
@@ -154,8 +156,7 @@ impl Machine {
             directories: self.directories.agent(),
             runtime: self.runtime.clone(),
             pods: AgentPods::default(),
-            node_lease_duration_seconds: None,
-            node_status_update_frequency: Duration::from_secs(5),
+            heartbeats: self.heartbeats.clone(),
             network: network.clone(),
         }
     }

@@ -162,7 +162,8 @@ where
     K: kube::Resource + Clone + std::fmt::Debug + serde::Serialize + DeserializeOwned,
 {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-    let object = kubeclient::from_value::<K>(&object).with_context(|| format!("failed to create {name}"))?;
+    let object =
+        serde_json::from_str::<K>(&object.to_string()).with_context(|| format!("failed to create {name}"))?;
     match with_retries(|| async { api.create(&PostParams::default(), &object).await }).await {
         Err(error) if !is_status(&error, 409) => {
             Err(error).with_context(|| format!("failed to create {name}"))

@@ -171,7 +171,7 @@ fn commands_that_show_something_take_the_same_flags() {
 #[test]
 fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
     // These set up, check or repair the machine that they run on.
-    let of_machine = [
+    let machine_commands = [
         "init",
         "join",
         "leave",
@@ -186,7 +186,7 @@ fn commands_that_act_on_any_cluster_select_it_with_the_same_flags() {
     for (path, command) in all(&program, "") {
         let has = |long| command.get_arguments().any(|flag| flag.get_long() == Some(long));
         let flags = ["profile", "kubeconfig", "context", "pki"].map(has);
-        if flags[1..].contains(&true) && !of_machine.contains(&&*path) && !path.starts_with("run ") {
+        if flags[1..].contains(&true) && !machine_commands.contains(&&*path) && !path.starts_with("run ") {
             assert_eq!(flags, [true; 4], "{path}");
         }
     }

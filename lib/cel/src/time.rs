@@ -92,9 +92,10 @@ impl Time {
         }
         let (hour, rest) = clock.split_once(':')?;
         let (minute, second) = rest.split_once(':')?;
-        let of_day = two_digits(hour, 23)? * 3600 + two_digits(minute, 59)? * 60 + two_digits(second, 59)?;
+        let second_of_day =
+            two_digits(hour, 23)? * 3600 + two_digits(minute, 59)? * 60 + two_digits(second, 59)?;
         Some(Self {
-            seconds: Self::parse_date(date)?.seconds + i64::from(of_day - offset),
+            seconds: Self::parse_date(date)?.seconds + i64::from(second_of_day - offset),
             nanos: digits(&format!("{fraction:0<9.9}"))?,
             offset,
         })

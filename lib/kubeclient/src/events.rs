@@ -394,7 +394,7 @@ mod tests {
         let at = |millis| Timestamp::from_millisecond(millis).unwrap();
         let first = next_suffix(0, at(1000), u64::MAX);
         let second = next_suffix(first, at(1000), 0);
-        let of_another_recorder = next_suffix(0, at(1001), 0);
-        assert!(first < second && second < of_another_recorder);
+        let foreign_suffix = next_suffix(0, at(1001), 0);
+        assert!(first < second && second < foreign_suffix);
     }
 }

@@ -119,8 +119,9 @@ pub fn remove(config: &mut Mapping, name: &str) -> bool {
 
 /// Returns the settings of the cluster `name`, and of the cluster of the context `name`.
 pub fn clusters<'a>(config: &'a Mapping, name: &'a str) -> impl Iterator<Item = &'a Value> {
-    let of_context = find(config, "contexts", name).and_then(|entry| entry["context"]["cluster"].as_str());
-    let names = [name].into_iter().chain(of_context);
+    let context_cluster =
+        find(config, "contexts", name).and_then(|entry| entry["context"]["cluster"].as_str());
+    let names = [name].into_iter().chain(context_cluster);
     names.filter_map(move |name| Some(&find(config, "clusters", name)?["cluster"]))
 }
 

@@ -63,9 +63,9 @@ mod tests {
             (json!({"value": "5"}), true),
             (json!({"key": "k", "operator": "Gt", "value": "1"}), false),
         ] {
-            let of_node = tolerates(&decode(toleration.clone()), &decode(taint.clone()));
-            let of_device = tolerates_device(&decode(toleration.clone()), &decode(taint.clone()));
-            assert_eq!((of_node, of_device), (expected, expected), "{toleration}");
+            let on_node = tolerates(&decode(toleration.clone()), &decode(taint.clone()));
+            let on_device = tolerates_device(&decode(toleration.clone()), &decode(taint.clone()));
+            assert_eq!((on_node, on_device), (expected, expected), "{toleration}");
         }
     }
 }

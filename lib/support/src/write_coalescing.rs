@@ -108,10 +108,10 @@ impl<S: AsyncWrite + Unpin> Coalescer<S> {
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            let of_held = sent.min(self.held.len());
-            self.held.advance(of_held);
-            if sent > of_held {
-                return Poll::Ready(Ok(sent - of_held));
+            let sent_from_held = sent.min(self.held.len());
+            self.held.advance(sent_from_held);
+            if sent > sent_from_held {
+                return Poll::Ready(Ok(sent - sent_from_held));
             }
         }
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)

@@ -57,12 +57,12 @@ pub fn build_program(
     Paths::new(root, &built)?.remove_from(&mut build);
     shell::run(&mut build)?;
     // With `--target`, cargo puts its output into a subdirectory named after the target.
-    let of_target = if platform.is_native() {
+    let target_directory = if platform.is_native() {
         built
     } else {
         built.join(platform.target())
     };
-    Ok(of_target
+    Ok(target_directory
         .join(if is_release { "release" } else { "debug" })
         .join(name))
 }

@@ -22,17 +22,11 @@ pub(super) fn check(request: &Request<'_>, pod: &Value, account: ServiceAccount<
     ) {
         return Ok(());
     }
-    let mountable: BTreeSet<_> = account
-        .secrets()
-        .iter()
-        .map(|secret| secret.name())
-        .into_iter()
-        .collect();
+    let mountable: BTreeSet<_> = account.secrets().iter().map(|secret| secret.name()).collect();
     let for_images: BTreeSet<_> = account
         .image_pull_secrets()
         .iter()
         .map(|secret| secret.name())
-        .into_iter()
         .collect();
     for reference in pod::references(pod) {
         let is_ephemeral = matches!(

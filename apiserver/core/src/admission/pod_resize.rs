@@ -59,12 +59,7 @@ fn obstacle(pod: Pod<'_>, node: Node<'_>) -> Option<(&'static str, String)> {
         lacking("cpu", Quantity::milli_value),
         lacking("memory", Quantity::value),
     ];
-    let list = lacking
-        .into_iter()
-        .flatten()
-        .into_iter()
-        .collect::<Vec<_>>()
-        .join("; ");
+    let list = lacking.into_iter().flatten().collect::<Vec<_>>().join("; ");
     (!list.is_empty()).then(|| {
         (
             "NodeCapacity",

@@ -308,9 +308,12 @@ impl FieldSet {
 
     /// Returns the set without the paths in `other` and without their descendants.
     pub(super) fn recursive_difference(mut self, other: &Self) -> Self {
-        self.change_common(other, |_, own, theirs| match theirs.is_member {
-            true => *own = Child::default(),
-            false => own.below = std::mem::take(&mut own.below).recursive_difference(&theirs.below),
+        self.change_common(other, |_, own, theirs| {
+            if theirs.is_member {
+                *own = Child::default()
+            } else {
+                own.below = std::mem::take(&mut own.below).recursive_difference(&theirs.below)
+            }
         });
         self
     }
@@ -339,9 +342,10 @@ impl FieldSet {
     pub(super) fn collapse_atomics(&mut self, node: Node<'_>, along: &Self) {
         self.change_common(along, |key, own, along| {
             let node = node_at(node, key);
-            match node.is_atomic() {
-                true => (own.is_member, own.below) = (true, Self::default()),
-                false => own.below.collapse_atomics(node, &along.below),
+            if node.is_atomic() {
+                (own.is_member, own.below) = (true, Self::default());
+            } else {
+                own.below.collapse_atomics(node, &along.below);
             }
         });
     }

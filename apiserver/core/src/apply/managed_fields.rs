@@ -155,7 +155,6 @@ impl ManagedFields {
             .entries
             .into_iter()
             .map(|(key, owned)| entry(key, owned))
-            .into_iter()
             .collect();
         list.sort_by(|a, b| order(a).cmp(&order(b)));
         Object::edit(object).metadata().managed_fields().set(list);

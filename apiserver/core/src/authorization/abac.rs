@@ -207,11 +207,7 @@ mod tests {
         let allowed = requests
             .iter()
             .filter(|(_, request)| policy.authorize(request).allowed());
-        allowed
-            .map(|(name, _)| *name)
-            .into_iter()
-            .collect::<Vec<_>>()
-            .join(" ")
+        allowed.map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
     }
 
     #[test]

@@ -103,7 +103,7 @@ fn api_services_order_their_groups_and_versions() {
     });
     let names = |catalog: Catalog| {
         let groups = catalog.groups.into_iter().filter(|group| !group.name.is_empty());
-        groups.map(|group| group.name).into_iter().collect::<Vec<_>>()
+        groups.map(|group| group.name).collect::<Vec<_>>()
     };
     let group = prioritized.group("b.test").unwrap();
     assert_eq!(group["preferredVersion"]["version"], "v1alpha1");

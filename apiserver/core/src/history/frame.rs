@@ -111,9 +111,10 @@ impl Head {
         for block in &mut self.blocks {
             let index = body.split_off(..block.index_bytes as usize).ok_or(Damaged)?;
             let values = body.split_off(..block.values_bytes as usize).ok_or(Damaged)?;
-            let mut records = match block.directory == directory {
-                true => open_index(index)?,
-                false => Vec::new(),
+            let mut records = if block.directory == directory {
+                open_index(index)?
+            } else {
+                Vec::new()
             };
             if !records.iter().any(&is_chosen) {
                 rewritten.extend_from_slice(index);

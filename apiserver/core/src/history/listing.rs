@@ -117,9 +117,10 @@ impl Entry {
         let without_values = [before, after]
             .iter()
             .any(|state| matches!(state, State::Unknown));
-        let mut change = match without_values {
-            true => describe(at, None, None),
-            false => describe(at, before.known(), after.known()),
+        let mut change = if without_values {
+            describe(at, None, None)
+        } else {
+            describe(at, before.known(), after.known())
         };
         change.r#type = match (before, after) {
             (State::Absent, _) => ChangeType::Created,

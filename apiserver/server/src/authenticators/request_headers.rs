@@ -55,7 +55,7 @@ impl RequestHeaders {
             let mut prefixes = self.extra_prefixes.iter();
             prefixes.any(|prefix| name.as_str().starts_with(prefix.as_str()))
         };
-        let extras: Vec<_> = headers.keys().filter(is_extra).cloned().into_iter().collect();
+        let extras: Vec<_> = headers.keys().filter(is_extra).cloned().collect();
         for name in [&self.username, &self.uid, &self.groups, &extras]
             .into_iter()
             .flatten()

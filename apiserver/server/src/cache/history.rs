@@ -207,7 +207,6 @@ mod tests {
             history
                 .after(70, &filter)
                 .map(|event| event.revision)
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         assert_eq!(visited(Filter::namespace("space-3")), [73, 83, 93]);

@@ -208,7 +208,6 @@ fn common_pieces(object: &Value, metadata_end: usize) -> Vec<Range<usize>> {
             .into_iter()
             .flatten()
             .map(|(at, mark)| at + mark.len())
-            .into_iter()
             .collect();
         cuts.sort_unstable();
         let mut start = 0;

@@ -22,7 +22,7 @@ impl From<Vec<u8>> for Message {
 impl Message {
     /// `json` has a gap for each of the `sets`.
     pub(super) fn transcode(encoder: &Encoder, json: &[u8], sets: Vec<Bytes>) -> Result<Self, ProtobufError> {
-        let lengths: Vec<_> = sets.iter().map(Bytes::len).into_iter().collect();
+        let lengths: Vec<_> = sets.iter().map(Bytes::len).collect();
         let (own, gaps) = encoder.message_with_gaps(json, &lengths)?;
         Ok(Self {
             own: own.into_boxed_slice().into(),

@@ -222,9 +222,10 @@ impl Caches {
     /// Use this for reads that accept slightly outdated data.
     pub(crate) async fn serving(&self, cache: &WatchCache) -> Result<(), CacheError> {
         self.ready(cache).await?;
-        match cache.is_stale() {
-            true => self.await_recovery(cache.recovered()).await,
-            false => Ok(()),
+        if cache.is_stale() {
+            self.await_recovery(cache.recovered()).await
+        } else {
+            Ok(())
         }
     }
 

@@ -14,7 +14,7 @@ const VERSION_BYTES: usize = r#""resourceVersion":"9223372036854775807","#.len()
 /// resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
     const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
-    let mut members: Vec<_> = value.as_object().into_iter().flatten().into_iter().collect();
+    let mut members: Vec<_> = value.as_object().into_iter().flatten().collect();
     let rank = |name: &str| FIRST.iter().take_while(|first| **first != name).count();
     members.sort_by_key(|(name, _)| rank(name.as_str()));
     let mut text = String::with_capacity(value.size().bytes + VERSION_BYTES);

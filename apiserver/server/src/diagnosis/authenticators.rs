@@ -22,16 +22,11 @@ impl Probes {
         if let Some((_, failures)) = last.as_ref().filter(|(at, _)| at.elapsed() < TTL) {
             return failures.clone();
         }
-        let issuers: Vec<_> = all
-            .issuers
-            .iter()
-            .map(|issuer| issuer.probe(TIMEOUT))
-            .into_iter()
-            .collect();
+        let issuers: Vec<_> = all.issuers.iter().map(|issuer| issuer.probe(TIMEOUT)).collect();
         let webhook = async { all.webhook.as_ref()?.probe(TIMEOUT).await.err() };
         let (issuers, webhook) = Box::pin(join(join_all(issuers), webhook)).await;
         let errors = issuers.into_iter().filter_map(Result::err);
-        let mut failures: Vec<_> = errors.map(|error| format!("{error:#}")).into_iter().collect();
+        let mut failures: Vec<_> = errors.map(|error| format!("{error:#}")).collect();
         failures.extend(webhook.map(|error| format!("failed to call the token webhook: {error}")));
         *last = Some((Instant::now(), failures.clone()));
         failures

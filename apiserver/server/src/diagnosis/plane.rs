@@ -71,11 +71,7 @@ fn for_store(health: &StoreHealth) -> Option<Finding> {
             0,
         ),
     };
-    let voters = voters
-        .map(|member| &member.id)
-        .into_iter()
-        .collect::<BTreeSet<_>>()
-        .len();
+    let voters = voters.map(|member| &member.id).collect::<BTreeSet<_>>().len();
     let full = health.members.iter().filter(|member| member.full);
     plane::store(&plane::Store {
         full: full.map(|member| member.name.clone()).collect(),

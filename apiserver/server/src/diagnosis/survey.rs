@@ -125,7 +125,6 @@ impl<'a> Survey<'a> {
                     .iter()
                     .filter(|entry| !self.is_quiet(&cached, entry))
                     .map(|entry| kind.named(&entry.namespace, &entry.name))
-                    .into_iter()
                     .collect();
                 return self.follow(all, false).await;
             }
@@ -258,7 +257,7 @@ impl<'a> Survey<'a> {
 
     /// Examines these objects and all that they lead to.
     async fn follow(&mut self, mut queue: Vec<Reference>, mut is_subject: bool) -> Option<()> {
-        let mut seen: BTreeSet<_> = queue.iter().cloned().into_iter().collect();
+        let mut seen: BTreeSet<_> = queue.iter().cloned().collect();
         let mut is_complete = true;
         while let Some(next) = queue.pop() {
             self.throttle().await?;

@@ -283,9 +283,10 @@ impl HandlerChain {
         if let Some(connection) = &peer.connection
             && let Some(client) = connection.identify(&user).inspect_err(|_| peer.retire.cancel())?
         {
-            let load = match long_running {
-                true => load::for_long_running(&info, &parts),
-                false => Load::default(),
+            let load = if long_running {
+                load::for_long_running(&info, &parts)
+            } else {
+                Load::default()
             };
             request_state.claim = Some(client.claim(load)?);
             parts.extensions.insert(client);
@@ -307,9 +308,10 @@ impl HandlerChain {
             return within(state.config.limits.request_timeout, calling).await;
         }
         request_state.counted = Some(self.metrics.begin(&info, long_running));
-        let timeout = match long_running {
-            true => state.config.limits.request_timeout,
-            false => request_timeout(query, state.config.limits.request_timeout)?,
+        let timeout = if long_running {
+            state.config.limits.request_timeout
+        } else {
+            request_timeout(query, state.config.limits.request_timeout)?
         };
         if !long_running {
             self.heartbeats.gather(&info).await;
@@ -360,9 +362,10 @@ impl HandlerChain {
         };
         // The body of a long-running request isn't buffered.
         // Such a request takes no flow control seat, so nothing would limit the memory of these bodies.
-        let body = match long_running {
-            true => Bytes::new(),
-            false => within(timeout, self.receive(body, &parts, &user, &info, request_state)).await?,
+        let body = if long_running {
+            Bytes::new()
+        } else {
+            within(timeout, self.receive(body, &parts, &user, &info, request_state)).await?
         };
         if let Some(record) = &mut request_state.record {
             record.sent(&body);

@@ -65,7 +65,6 @@ fn flags(config: &ApiServerConfig) -> BTreeMap<&'static str, String> {
         .service_networks()
         .iter()
         .map(ToString::to_string)
-        .into_iter()
         .collect();
     BTreeMap::from([
         ("advertise-address", config.advertise_address.clone()),

@@ -181,7 +181,7 @@ async fn readable(state: &State, user: &UserInfo, written: Scopes) -> Result<Rea
 }
 
 async fn forbidden(state: &State, user: &UserInfo, selection: &Selection) -> Result<Vec<String>, ApiError> {
-    let resources: Vec<_> = state.registry().stored().cloned().into_iter().collect();
+    let resources: Vec<_> = state.registry().stored().cloned().collect();
     let mut names = BTreeSet::new();
     for resource in resources {
         let directory = resource.key_prefix("");
@@ -214,11 +214,7 @@ async fn describe(
             .map(|found| still_stored(state, found, reader.end.revision)),
     )
     .await?;
-    let subjects: Vec<_> = found
-        .iter()
-        .map(|found| subject_of(state, found))
-        .into_iter()
-        .collect();
+    let subjects: Vec<_> = found.iter().map(|found| subject_of(state, found)).collect();
     let reader = Arc::clone(reader);
     let compare = move || {
         let writes = found
@@ -257,12 +253,13 @@ async fn still_stored(state: &State, found: &Found, end: i64) -> Result<Option<V
         .items
         .first()
         .filter(|stored| stored.mod_revision == found.write.record.revision);
-    Ok(
-        stored.map(|stored| match is_described(&state.store, &found.directory) {
-            true => without_secret_copies(&stored.value).into_owned(),
-            false => OMITTED.to_vec(),
-        }),
-    )
+    Ok(stored.map(|stored| {
+        if is_described(&state.store, &found.directory) {
+            without_secret_copies(&stored.value).into_owned()
+        } else {
+            OMITTED.to_vec()
+        }
+    }))
 }
 
 fn subject_of(state: &State, found: &Found) -> Subject {

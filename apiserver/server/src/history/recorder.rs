@@ -213,9 +213,10 @@ fn add(
         if let Some((directory, key)) = key.filter(|(directory, _)| *directory != LEASES) {
             let is_plain = is_described(store, directory);
             let replaced = write.previous.as_ref().map(|(revision, value)| {
-                let kept = match is_plain || Codec::is_encrypted(value) {
-                    true => history.shares.lock().charge(account_of(directory, key), value),
-                    false => OMITTED,
+                let kept = if is_plain || Codec::is_encrypted(value) {
+                    history.shares.lock().charge(account_of(directory, key), value)
+                } else {
+                    OMITTED
                 };
                 (*revision, without_secret_copies(kept))
             });

@@ -101,7 +101,6 @@ mod tests {
                 .failures(Attempt::Request, &account(namespace))
                 .iter()
                 .map(|one| one.count)
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         for what in ["list", "list", "get"] {

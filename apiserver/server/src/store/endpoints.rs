@@ -323,9 +323,10 @@ impl Endpoints {
         }
         let failed = &failed.endpoint;
         if members.len() < 2 {
-            return match failed.is_foreign() {
-                true => Found::Foreign,
-                false => Found::Member,
+            return if failed.is_foreign() {
+                Found::Foreign
+            } else {
+                Found::Member
             };
         }
         // Begins with the member after the failed one, so that not all clients choose the first.

@@ -83,9 +83,10 @@ impl StoreClient {
             async move { kv(channel).txn(request).await }
         });
         let response = revoked.await?;
-        let revoked_at = match response.succeeded {
-            true => revision_of(response.header.as_ref()),
-            false => super::write::found_by(&response, 0).map_or(0, |record| record.mod_revision),
+        let revoked_at = if response.succeeded {
+            revision_of(response.header.as_ref())
+        } else {
+            super::write::found_by(&response, 0).map_or(0, |record| record.mod_revision)
         };
         if revoked_at <= creation.since || self.cluster() != creation.cluster {
             return Err(StoreError::Unavailable("the store was replaced".to_owned()));

@@ -109,7 +109,7 @@ mod tests {
                     compaction.due(now, second.into(), Space { used, quota: 100 }, live)?,
                 ))
             });
-            due.take(2).into_iter().collect::<Vec<_>>()
+            due.take(2).collect::<Vec<_>>()
         };
         assert_eq!(compactions(60, Some(50)), []);
         assert_eq!(compactions(60, None), []);

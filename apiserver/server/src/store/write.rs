@@ -254,11 +254,12 @@ impl StoreClient {
                 continue;
             }
             // All other comparisons held, so the identity record has changed: the store was wiped.
-            let reidentified = match std::mem::replace(&mut has_reidentified, true) {
-                true => Err(StoreError::Unavailable(
+            let reidentified = if std::mem::replace(&mut has_reidentified, true) {
+                Err(StoreError::Unavailable(
                     "the store's identity record was changed concurrently".to_owned(),
-                )),
-                false => Box::pin(self.endpoints.reidentify(seen.as_ref())).await,
+                ))
+            } else {
+                Box::pin(self.endpoints.reidentify(seen.as_ref())).await
             };
             reidentified.map_err(|error| error.after_doubt(in_doubt))?;
         }

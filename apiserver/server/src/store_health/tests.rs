@@ -195,7 +195,6 @@ fn a_member_without_room_is_full_and_still_counts_for_the_quorum() {
             .members
             .iter()
             .map(|member| member.full)
-            .into_iter()
             .collect::<Vec<_>>(),
         [true, false, false]
     );
@@ -216,7 +215,6 @@ fn only_the_members_whose_disks_have_stopped_the_store_are_full() {
                 .members
                 .iter()
                 .map(|member| member.full)
-                .into_iter()
                 .collect::<Vec<_>>(),
             full
         );

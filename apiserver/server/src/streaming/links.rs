@@ -53,9 +53,10 @@ impl View {
         let below = rest
             .strip_prefix(&self.prefix)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
-        match below {
-            true => rest.to_owned(),
-            false => format!("{}{rest}", self.prefix),
+        if below {
+            rest.to_owned()
+        } else {
+            format!("{}{rest}", self.prefix)
         }
     }
 

@@ -126,9 +126,12 @@ async fn send<S>(socket: WebSocketStream<S>, logs: Body, base64: bool)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    let message = |bytes: &[u8]| match base64 {
-        true => Message::text(STANDARD.encode(bytes)),
-        false => Message::binary(bytes.to_vec()),
+    let message = |bytes: &[u8]| {
+        if base64 {
+            Message::text(STANDARD.encode(bytes))
+        } else {
+            Message::binary(bytes.to_vec())
+        }
     };
     let (mut sink, mut source) = socket.split();
     let sending = async {

@@ -167,9 +167,10 @@ async fn cached(
         return Ok(None);
     };
     // The cache has completed the object.
-    let value = match resource.needs_conversion() {
-        true => to_served_version(state, entry.value(), resource).await?,
-        false => entry.value(),
+    let value = if resource.needs_conversion() {
+        to_served_version(state, entry.value(), resource).await?
+    } else {
+        entry.value()
     };
     Ok(Some(Existing {
         value,

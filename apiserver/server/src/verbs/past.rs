@@ -286,7 +286,6 @@ impl<'a> Past<'a> {
         let replacing: Vec<_> = undone
             .into_values()
             .filter(|write| write.record.replaced != 0)
-            .into_iter()
             .collect();
         let reader = Arc::clone(&self.reader);
         let load = move || {

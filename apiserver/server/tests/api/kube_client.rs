@@ -89,7 +89,7 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
     let slice = |hosts: std::ops::Range<u32>| {
         let endpoint =
             |host| json!({"addresses": [format!("10.0.0.{host}")], "nodeName": format!("node-{host}")});
-        json!({"metadata": {"name": "a"}, "addressType": "IPv4", "endpoints": hosts.map(endpoint).into_iter().collect::<Vec<_>>()})
+        json!({"metadata": {"name": "a"}, "addressType": "IPv4", "endpoints": hosts.map(endpoint).collect::<Vec<_>>()})
     };
     let cluster = Cluster::start().await;
     cluster.client().create(SLICES, slice(1..50)).await;
@@ -126,7 +126,7 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
     let mut headers = vec![("trireme-omit", "managedFields")];
     let since = &first["metadata"]["resourceVersion"];
     let whole = events(&cluster, SLICES, since, &headers).await;
-    let types: Vec<_> = whole.iter().map(|event| &event["type"]).into_iter().collect();
+    let types: Vec<_> = whole.iter().map(|event| &event["type"]).collect();
     assert_eq!(types, ["MODIFIED"; 2], "{whole:?}");
     let (_, _, list) = cluster
         .client()

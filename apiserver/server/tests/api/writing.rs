@@ -256,7 +256,7 @@ async fn an_object_loses_its_owners_if_it_fits_only_without_them() {
     let keys = |count| (0..count).map(|key| (format!("{key:0>200}"), json!("")));
     let map = |name: &str, count| {
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name},
-            "data": keys(count).into_iter().collect::<Value>()})
+            "data": keys(count).collect::<Value>()})
     };
     // With their owners, the first exceeds the store's limit, and the second that of gRPC too.
     for (name, count) in [("large", 4200), ("larger", 6000)] {

@@ -11,9 +11,9 @@ use std::process::Command;
 use test_harness::paths;
 
 /// Prometheus makes it itself.
-const OF_PROMETHEUS: &str = "up";
+const SCRAPE_SUCCESS: &str = "up";
 /// Served only while there is an alarm (`kvstore/server/src/metrics/snapshot.rs`).
-const OF_ALARMS: &str = "etcd_debugging_server_alarms";
+const ALARMS: &str = "etcd_debugging_server_alarms";
 /// Served only once something has happened: a rejection, a backup, a diagnosis or a panic.
 const OCCASIONAL: [&str; 7] = [
     "apiserver_flowcontrol_rejected_requests_total",
@@ -44,7 +44,7 @@ fn our_own_files_name_served_metrics(world: &World) {
     }
     for expression in expressions {
         for name in metrics(&expression) {
-            let known = served.contains(&name) || [OF_PROMETHEUS, OF_ALARMS].contains(&name.as_str());
+            let known = served.contains(&name) || [SCRAPE_SUCCESS, ALARMS].contains(&name.as_str());
             assert!(known, "nobody serves {name}, which is in {expression}");
         }
     }

@@ -96,7 +96,7 @@ fn nodes_download_each_blob_once(world: &World, registry: &Running, directory: &
                 "restartPolicy": "Never",
                 "containers": [{"name": "c", "image": image, "command": ["/absent"]}],
             }})
-        }).into_iter().collect();
+        }).collect();
         let file = directory.join("pods.json");
         let list = json!({"apiVersion": "v1", "kind": "List", "items": pods});
         std::fs::write(&file, list.to_string()).expect("written");
@@ -124,7 +124,7 @@ fn nodes_download_each_blob_once(world: &World, registry: &Running, directory: &
 
 /// Writes the image `shared:TAG` into the registry's storage.
 fn store_image(directory: &Path, tag: &str, layers: &[Value]) {
-    let diff_ids: Vec<_> = layers.iter().map(|layer| &layer["digest"]).into_iter().collect();
+    let diff_ids: Vec<_> = layers.iter().map(|layer| &layer["digest"]).collect();
     let architecture = if cfg!(target_arch = "aarch64") {
         "arm64"
     } else {

@@ -88,7 +88,6 @@ fn empty_the_cni_results(world: &World) {
     let root = format!("/var/lib/trireme/{0}/nodes/{0}-1/root", world.profile);
     let results: Vec<_> = std::fs::read_dir(root + "/var/lib/cni/results")
         .expect("a directory")
-        .into_iter()
         .collect();
     assert!(!results.is_empty());
     for result in results {

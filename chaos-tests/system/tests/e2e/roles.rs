@@ -14,10 +14,7 @@ fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
     let mut members: Vec<Option<Running>> = (0..3).map(|number| Some(start(number))).collect();
     let etcdctl = |args: &[&str]| {
         let addresses = plane.members.iter().map(|member| member.address);
-        let endpoints: Vec<_> = addresses
-            .map(|address| format!("https://{address}"))
-            .into_iter()
-            .collect();
+        let endpoints: Vec<_> = addresses.map(|address| format!("https://{address}")).collect();
         let mut command = Command::new("etcdctl");
         command
             .env("ETCDCTL_API", "3")

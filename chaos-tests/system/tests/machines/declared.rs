@@ -257,12 +257,7 @@ pub fn write_keys(server: &Machine, providers: &[&str]) {
             name.repeat(32)
         ),
     };
-    let providers = providers
-        .iter()
-        .map(key)
-        .into_iter()
-        .collect::<Vec<_>>()
-        .join(", ");
+    let providers = providers.iter().map(key).collect::<Vec<_>>().join(", ");
     let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration";
     let text = format!("{head}\nresources: [{{resources: [secrets], providers: [{providers}]}}]");
     server.write(KEYS, text);

@@ -44,7 +44,7 @@ fn run_all(default: impl IntoIterator<Item = u64>) {
     };
     let jobs = thread::available_parallelism().expect("processors").get() * SEQUENCES_PER_CORE;
     let failures = thread::scope(|scope| {
-        let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).into_iter().collect();
+        let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
             .flat_map(|worker| worker.join().expect("no panic"))

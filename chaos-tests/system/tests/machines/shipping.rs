@@ -89,7 +89,7 @@ fn backups_repair_themselves_and_no_stranger_hides_them() {
 
 fn a_superseded_server_writes_nothing(server: &mut Machine, s3: &S3) {
     wait("the successor's backup", || {
-        let names: Vec<_> = s3.objects().keys().cloned().into_iter().collect();
+        let names: Vec<_> = s3.objects().keys().cloned().collect();
         let mut stores = names
             .iter()
             .filter_map(|name| name.strip_prefix("b/p/clusters/")?.strip_suffix(".json"));
@@ -174,7 +174,7 @@ fn put(machine: &Machine, name: &str, text: &str) {
 
 fn await_backup(s3: &S3, prefix: &str) {
     wait("a full backup", || {
-        let names: Vec<_> = s3.objects().keys().cloned().into_iter().collect();
+        let names: Vec<_> = s3.objects().keys().cloned().collect();
         let has_one = names
             .iter()
             .any(|name| name.starts_with(prefix) && name.ends_with(".backup"));

@@ -28,10 +28,7 @@ fn servers(lan: &Lan, count: u8) -> Vec<Machine> {
 }
 
 fn store_machines(lan: &Lan, first: &Machine, count: u8) -> Vec<Machine> {
-    let mut machines: Vec<_> = (1..=count)
-        .map(|number| lan.machine(10 + number))
-        .into_iter()
-        .collect();
+    let mut machines: Vec<_> = (1..=count).map(|number| lan.machine(10 + number)).collect();
     for machine in &mut machines {
         join(first, machine, "store");
     }

@@ -339,7 +339,6 @@ fn a_partition_between_groups_parts_only_those() {
     let files = std::fs::read_dir(case.shared()).unwrap();
     let mut missed: Vec<_> = files
         .map(|file| file.unwrap().file_name().into_string().unwrap())
-        .into_iter()
         .collect();
     missed.retain(|name| name.starts_with("missed-"));
     missed.sort();

@@ -194,11 +194,7 @@ mod tests {
             .iter()
             .map(|(object, uid, text)| (object, &**uid, Some((*text).to_owned())));
         let (_, others) = separate(created.collect(), "trial-7");
-        let names: Vec<_> = others
-            .iter()
-            .map(|(object, ..)| &*object.name)
-            .into_iter()
-            .collect();
+        let names: Vec<_> = others.iter().map(|(object, ..)| &*object.name).collect();
         assert_eq!(names, ["data", "replica"]);
     }
 }

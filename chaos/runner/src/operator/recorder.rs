@@ -88,7 +88,6 @@ impl Recorder {
                 let base = parts
                     .into_iter()
                     .filter(|part| !part.is_empty())
-                    .into_iter()
                     .collect::<Vec<_>>()
                     .join("/");
                 let resources = items(&version["resources"]).iter();

@@ -175,7 +175,6 @@ fn reduced(key: &str, mut object: Value) -> Value {
             items(&object, pointer)
                 .iter()
                 .map(|item| json!({field: item[field]}))
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         let spec = json!({"nodeName": spec["nodeName"], "containers": each("/spec/containers", "resources"),

@@ -35,11 +35,7 @@ pub struct Recorder {
 impl Recorder {
     pub async fn start(cluster: &dyn Cluster, history: History, journal: &Journal) -> anyhow::Result<Self> {
         let hosts = &cluster.inventory().hosts;
-        let machines: Vec<_> = hosts
-            .iter()
-            .filter(|host| host.store.is_some())
-            .into_iter()
-            .collect();
+        let machines: Vec<_> = hosts.iter().filter(|host| host.store.is_some()).collect();
         let mut recorder = Self {
             members: cluster.store()?,
             endpoints: hosts.iter().filter_map(|host| host.store.clone()).collect(),

@@ -117,7 +117,7 @@ fn chains(effect: PodEffect, ranges: &Ranges) -> String {
             chain(
                 "incoming",
                 "input",
-                &ranges.peer.iter().map(rule).into_iter().collect::<String>(),
+                &ranges.peer.iter().map(rule).collect::<String>(),
             )
         }
         PodEffect::Kill

@@ -198,7 +198,6 @@ impl Sandbox {
                 .processes()
                 .into_iter()
                 .filter(|process| stopped.insert(*process))
-                .into_iter()
                 .collect();
             if new.is_empty() || signal == Signal::CONT {
                 break;
@@ -312,7 +311,7 @@ mod tests {
         let own = Identity::from_pid(std::process::id().cast_signed()).unwrap();
         let recorded = json!({"name": "default/db", "uid": "1", "pause": own, "shim": own});
         let sandbox: Sandbox = serde_json::from_value(recorded).unwrap();
-        assert_eq!(sandbox.shims().into_iter().collect::<Vec<_>>(), [own]);
+        assert_eq!(sandbox.shims().collect::<Vec<_>>(), [own]);
     }
 
     #[test]

@@ -112,7 +112,6 @@ pub async fn for_service(
                 },
             },
         })
-        .into_iter()
         .collect();
     ensure!(!entrances.is_empty(), "the cluster has no node");
     let namespace = namespace.to_owned();

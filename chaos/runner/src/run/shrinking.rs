@@ -32,9 +32,12 @@ pub async fn reduce(
     let mut fails = async |kept: &[usize]| {
         let shrunk = plan.keeping(kept);
         // Further rounds cost nothing if the first failure ends the run.
-        let rounds = |faults: usize| match failed.has_ended_at_failure() {
-            true => shrunk.rounds().max(faults.div_ceil(kept.len())),
-            false => shrunk.rounds(),
+        let rounds = |faults: usize| {
+            if failed.has_ended_at_failure() {
+                shrunk.rounds().max(faults.div_ceil(kept.len()))
+            } else {
+                shrunk.rounds()
+            }
         };
         let scenario = shrunk.scenario_with_rounds(rounds(MIN_FAULTS));
         let mut saved_faults = MIN_SAVED_FAULTS;

@@ -41,7 +41,7 @@ fn case((earlier, present, extent): (Value, Option<Value>, Extent)) -> Case {
 }
 
 fn plan(cases: impl IntoIterator<Item = (Value, Option<Value>, Extent)>) -> Plan {
-    Plan::new(&cases.into_iter().map(case).into_iter().collect::<Vec<_>>())
+    Plan::new(&cases.into_iter().map(case).collect::<Vec<_>>())
 }
 
 fn change(r#type: &str, manager: &str) -> Entry {
@@ -72,7 +72,7 @@ fn a_namespace_returns_in_order_and_without_what_controllers_make() {
     ];
     let plan = plan(deleted.map(|object| (object, None, Extent::Nothing)));
     assert_eq!(
-        plan.steps.iter().map(Step::name).into_iter().collect::<Vec<_>>(),
+        plan.steps.iter().map(Step::name).collect::<Vec<_>>(),
         ["shop", "password", "of-web", "settings", "data", "web", "quota"]
     );
     assert_eq!(

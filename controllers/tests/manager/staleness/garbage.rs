@@ -103,9 +103,10 @@ fn story(seed: u64) {
             let first = some(sets.len());
             let second = some(sets.len());
             let plural = if world.chance(2) { "pods" } else { "configmaps" };
-            let owners: &[&Value] = match first == second {
-                true => &[&sets[first]],
-                false => &[&sets[first], &sets[second]],
+            let owners: &[&Value] = if first == second {
+                &[&sets[first]]
+            } else {
+                &[&sets[first], &sets[second]]
             };
             world.api.create(plural, dependent(&format!("d{step}"), owners));
             if world.chance(2) {

@@ -330,7 +330,6 @@ fn replacement(failure: fn(String) -> Value, seconds: u64) {
             pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
             pods.iter()
                 .map(|pod| text(&pod["metadata"]["name"]).to_owned())
-                .into_iter()
                 .collect::<BTreeSet<_>>()
         };
         let _scene = Scene::start_with(

@@ -254,11 +254,7 @@ fn an_ephemeral_claim_returns_after_it_was_orphaned_and_deleted() {
 async fn is_attached_only_to(scene: &Scene, node: &str) {
     let done = |api: &Api| {
         let all = api.list("volumeattachments");
-        let nodes: Vec<_> = all
-            .iter()
-            .map(|found| text(&found["spec"]["nodeName"]))
-            .into_iter()
-            .collect();
+        let nodes: Vec<_> = all.iter().map(|found| text(&found["spec"]["nodeName"])).collect();
         require(nodes == [node], || {
             format!("the disk is on {node}, not on {nodes:?}")
         })

@@ -131,7 +131,10 @@ fn check_settings((agent, server): Node<'_>, facts: &NodeFacts) -> Findings {
     {
         findings.risk("resolv-conf names no DNS server, so pods find no name outside of the cluster");
     }
-    let lease = agent.node_lease_duration_seconds.unwrap_or(DEFAULT_LEASE_SECONDS);
+    let lease = agent
+        .heartbeats
+        .node_lease_duration_seconds
+        .unwrap_or(DEFAULT_LEASE_SECONDS);
     let renewal = Duration::from_secs(lease.into()) / LEASE_RENEWALS;
     let grace = server.map(|server| server.monitoring.node_monitor_grace_period);
     if let Some(grace) = grace.filter(|grace| *grace < renewal * 2) {

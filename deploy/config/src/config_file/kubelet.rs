@@ -128,7 +128,7 @@ fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(text).into_iter().collect::<Vec<_>>().join(","),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
         Value::Object(taint) if taint.contains_key("effect") => {
             format!(
                 "{}={}:{}",
@@ -140,7 +140,6 @@ fn text(value: &Value) -> String {
         Value::Object(entries) => entries
             .iter()
             .map(|(key, value)| format!("{key}={}", text(value)))
-            .into_iter()
             .collect::<Vec<_>>()
             .join(","),
         other => other.to_string(),

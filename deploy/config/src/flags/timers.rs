@@ -54,10 +54,7 @@ impl StoreTimers {
     /// # Errors
     /// Fails if the store would refuse to start with these values.
     pub fn check(self) -> anyhow::Result<()> {
-        kvstore_cli::options(
-            &self.flags().into_iter().collect::<Vec<_>>(),
-            &Surroundings::default(),
-        )?;
+        kvstore_cli::options(&self.flags().collect::<Vec<_>>(), &Surroundings::default())?;
         Ok(())
     }
 }

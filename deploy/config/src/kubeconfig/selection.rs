@@ -126,7 +126,6 @@ impl Destination {
             let bodies = bodies.filter_map(|rest| rest.split('-').next());
             bodies
                 .map(|body| body.split_whitespace().collect::<String>())
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         let trusted = certificates(&self.ca_pem);

@@ -26,11 +26,7 @@ impl Pki {
     pub fn verify(&self, holders: &[Holder]) -> anyhow::Result<Vec<Holder>> {
         let mut keyless = Vec::new();
         for ca in ["ca", "store-ca"] {
-            let signed: Vec<_> = holders
-                .iter()
-                .filter(|holder| holder.ca() == ca)
-                .into_iter()
-                .collect();
+            let signed: Vec<_> = holders.iter().filter(|holder| holder.ca() == ca).collect();
             if !signed.is_empty() {
                 let trusted = self.verify_authority(ca, COPY)?;
                 for holder in signed {

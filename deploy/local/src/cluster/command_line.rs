@@ -228,6 +228,27 @@ mod tests {
     }
 
     #[test]
+    fn init_and_join_take_the_upstream_timings() {
+        use clap::Parser as _;
+        let flags = |timings: &[(&str, &str)]| -> String {
+            timings
+                .iter()
+                .map(|(key, value)| format!(" --{key}={value}"))
+                .collect()
+        };
+        let (server, node) = (
+            flags(&super::UPSTREAM_SERVER_TIMINGS[..]),
+            flags(&super::UPSTREAM_NODE_TIMINGS[..]),
+        );
+        for line in [
+            format!("trireme init{server}{node}"),
+            format!("trireme join a{node}"),
+        ] {
+            trireme_machines::cli::Cli::try_parse_from(line.split(' ')).expect(&line);
+        }
+    }
+
+    #[test]
     fn upstream_timings_go_to_the_server_and_to_the_nodes() {
         let lines = lines(r#""version":5,"upstream_timings":true"#);
         let have = |flag: &str| {

@@ -10,7 +10,6 @@ use super::agent::{Agent, is_foreign, is_rejection};
 use super::catalog::Catalog;
 use super::{keep, kept};
 use crate::access::Access;
-use crate::cli::LOCAL_CLUSTER;
 use anyhow::{Context as _, bail};
 use digest_io::IoWrapper;
 use k8s_openapi::api::core::v1::Node;
@@ -143,8 +142,7 @@ async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>
     let mut found = archives(server)?;
     let catalog = Catalog::read(&access.client).await?;
     found.retain(|archive, file| !catalog.knows(archive) && !foreign.contains(file));
-    // The host of a local cluster puts archives into its nodes, and takes them out.
-    if found.is_empty() || std::env::var_os(LOCAL_CLUSTER).is_some() {
+    if found.is_empty() {
         return Ok(catalog);
     }
     let mut times = Vec::new();

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use trireme_backup::archive::{Contents, SCHEDULE};
 use trireme_backup::migrations::Plan;
-use trireme_config::flags::{Agent, Server};
+use trireme_config::flags::{Agent, Heartbeats, Server};
 use trireme_config::identity::Relation;
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::DEDICATED;
@@ -268,6 +268,9 @@ impl Target {
             return Ok(new);
         };
         let mut given = values(&new.runtime)?;
+        if new.heartbeats != Heartbeats::default() {
+            given.extend(values(&new.heartbeats)?);
+        }
         given.extend(values(&new.place)?.into_iter().chain(values(&new.nat)?));
         let sources = Sources {
             new: values(&new)?,

@@ -26,8 +26,8 @@ pub(super) fn translate(
         azure_disk(&mut csi, disk)?;
     } else if let Some(share) = &spec.azure_file {
         let claim = spec.claim_ref.as_ref();
-        let of_claim = claim.and_then(|claim| claim.namespace.as_deref());
-        azure_file(&mut csi, meta, share, of_claim)?;
+        let namespace_in_claim = claim.and_then(|claim| claim.namespace.as_deref());
+        azure_file(&mut csi, meta, share, namespace_in_claim)?;
     } else if let Some(disk) = &spec.cinder {
         csi.volume_handle = disk.volume_id.clone();
         (csi.fs_type, csi.read_only) = (disk.fs_type.clone(), disk.read_only);

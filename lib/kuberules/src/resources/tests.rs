@@ -56,8 +56,8 @@ fn pod_level_resources_replace_the_containers_and_overhead_is_added() {
     assert_eq!(shown(&limits(&pod, Options::default())), "cpu=0,memory=3Gi");
     let without_overhead = options(|options| options.exclude_overhead = true);
     assert_eq!(shown(&requests(&pod, without_overhead)), "cpu=4,memory=1Gi");
-    let of_containers = options(|options| options.skip_pod_level = true);
-    assert_eq!(shown(&requests(&pod, of_containers)), "cpu=1250m,memory=2Gi");
+    let containers_only = options(|options| options.skip_pod_level = true);
+    assert_eq!(shown(&requests(&pod, containers_only)), "cpu=1250m,memory=2Gi");
 }
 
 #[test]

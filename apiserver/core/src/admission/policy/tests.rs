@@ -216,7 +216,7 @@ fn reviews_pass_all_policies() {
 /// Returns the `spec` of a policy with one JSON patch for each list of operations.
 fn patching(patches: &[&str]) -> Value {
     let mutation = |operations: &&str| json!({"patchType": "JSONPatch", "jsonPatch": {"expression": format!("[{operations}]")}});
-    json!({"matchConstraints": constraints(), "mutations": patches.iter().map(mutation).into_iter().collect::<Vec<_>>()})
+    json!({"matchConstraints": constraints(), "mutations": patches.iter().map(mutation).collect::<Vec<_>>()})
 }
 
 /// Applies policies to a Deployment with the label `a: "1"`, and returns its labels.
@@ -224,7 +224,7 @@ fn labels_after(specs: &[Value], order: &mut Reinvocation) -> Result<Value, ApiE
     let read = |spec: &Value| {
         MutatingPolicy::read(&json!({"metadata": {"name": "p"}, "spec": spec}), &[binding(&[])])
     };
-    let policies: Vec<_> = specs.iter().map(read).into_iter().collect();
+    let policies: Vec<_> = specs.iter().map(read).collect();
     let object = json!({"apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {"name": "web", "namespace": "shop", "labels": {"a": "1"}}});
     let mut new = object.clone();

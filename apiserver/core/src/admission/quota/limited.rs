@@ -111,13 +111,7 @@ impl QuotaConfig {
         let why = match (names.as_slice(), scopes.as_slice()) {
             ([], []) => return Ok(()),
             ([], scopes) => {
-                let shown = scopes
-                    .iter()
-                    .copied()
-                    .map(show)
-                    .into_iter()
-                    .collect::<Vec<_>>()
-                    .join(" ");
+                let shown = scopes.iter().copied().map(show).collect::<Vec<_>>().join(" ");
                 format!("insufficient quota to match these scopes: [{shown}]")
             }
             (names, _) => format!("insufficient quota to consume: {}", names.join(",")),

@@ -45,11 +45,7 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
     errors = apply_policy(edit, old);
     let spec = edit.view();
     let path = FieldPath::new("spec");
-    let cluster: Vec<_> = networks
-        .iter()
-        .map(|network| family(network.addr()))
-        .into_iter()
-        .collect();
+    let cluster: Vec<_> = networks.iter().map(|network| family(network.addr())).collect();
     let mut families = spec.ip_families().to_vec();
     for (i, ip) in spec.cluster_ips().iter().enumerate().skip(families.len()) {
         match ip.parse().map(family) {
@@ -92,7 +88,7 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
             families.push(family);
         }
     }
-    let families: Vec<_> = families.into_iter().map(str::to_owned).into_iter().collect();
+    let families: Vec<_> = families.into_iter().map(str::to_owned).collect();
     edit.ip_families().set(families);
     errors
 }

@@ -254,9 +254,10 @@ impl Endpoints {
 
     fn unavailable(&self, why: String) -> StoreError {
         let foreign = self.foreign_endpoints();
-        StoreError::Unavailable(match foreign.is_empty() {
-            true => why,
-            false => format!("{why}; {foreign}"),
+        StoreError::Unavailable(if foreign.is_empty() {
+            why
+        } else {
+            format!("{why}; {foreign}")
         })
     }
 }

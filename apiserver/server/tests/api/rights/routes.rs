@@ -42,9 +42,10 @@ async fn for_resource(root: &mut Session, resource: &Resource) -> Vec<Route> {
     let home = SCOPES[usize::from(resource.namespaced)];
     let mut tails = Vec::new();
     for name in ["own", "other"] {
-        let stored = match resource.is_stored() {
-            true => stored(root, &format!("{base}{home}/{plural}/{name}")).await,
-            false => None,
+        let stored = if resource.is_stored() {
+            stored(root, &format!("{base}{home}/{plural}/{name}")).await
+        } else {
+            None
         };
         if name == "other" && stored.is_none() {
             continue;
@@ -52,9 +53,10 @@ async fn for_resource(root: &mut Session, resource: &Resource) -> Vec<Route> {
         let mut object = stored.unwrap_or_else(|| smallest(&resource.gvk(), name));
         tails.push((format!("/{plural}/{name}"), object.to_string()));
         for subresource in &resource.subresources {
-            let body = match subresource.kind.kind == resource.kind {
-                true => object.to_string(),
-                false => smallest(&subresource.kind, name).to_string(),
+            let body = if subresource.kind.kind == resource.kind {
+                object.to_string()
+            } else {
+                smallest(&subresource.kind, name).to_string()
             };
             tails.push((format!("/{plural}/{name}/{}", subresource.name), body));
         }

@@ -23,11 +23,7 @@ fn orderly_faults_lose_nothing_but_an_invariant_must_tell_at_the_end() {
     world.kubectl(&["rollout", "status", "deployment/web", "--timeout=180s"]);
     let pods = || {
         let names = world.kubectl(&["get", "pods", "-o", "name"]);
-        names
-            .lines()
-            .map(str::to_owned)
-            .into_iter()
-            .collect::<BTreeSet<_>>()
+        names.lines().map(str::to_owned).collect::<BTreeSet<_>>()
     };
     let before = pods();
     let flags = [
@@ -46,10 +42,7 @@ fn orderly_faults_lose_nothing_but_an_invariant_must_tell_at_the_end() {
     let promises = report["promises"].as_array().expect("promises").iter();
     let unkept = promises.filter(|promise| promise["outcome"] != "kept");
     assert_eq!(
-        unkept
-            .map(|promise| &promise["name"])
-            .into_iter()
-            .collect::<Vec<_>>(),
+        unkept.map(|promise| &promise["name"]).collect::<Vec<_>>(),
         ["invariant `test ! -e ran || exit 75` never fails"],
         "{said}"
     );

@@ -28,7 +28,6 @@ pub fn a_fault_without_an_effect_gives_no_verdict(world: &World) {
     assert_eq!(
         faults
             .map(|fault| fault["without_effect"].is_null())
-            .into_iter()
             .collect::<Vec<_>>(),
         [true, true, true, true, false],
         "{said}"

@@ -46,11 +46,12 @@ fn missing(world: &World, node: &str) -> Vec<&'static str> {
         let server = format!("--server=https://{address}:6443");
         world.kubectl(&[&server, "get", "--raw", "/metrics"])
     });
-    let of_node = |path: &str| world.kubectl(&["get", "--raw", &format!("/api/v1/nodes/{node}/proxy{path}")]);
+    let from_node =
+        |path: &str| world.kubectl(&["get", "--raw", &format!("/api/v1/nodes/{node}/proxy{path}")]);
     let texts = [
         servers.collect(),
-        of_node("/metrics"),
-        of_node("/metrics/cadvisor"),
+        from_node("/metrics"),
+        from_node("/metrics/cadvisor"),
     ];
     for server in ["apiserver", "store"] {
         let series = format!("trireme_shortcut_requests_total{{server=\"{server}\"}} ");

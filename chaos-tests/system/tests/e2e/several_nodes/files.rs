@@ -7,10 +7,10 @@ use std::path::Path;
 
 pub fn each_node_has_its_own(world: &World) {
     let name = &world.profile;
-    let of_host = Path::new("/var/lib").join(format!("{name}-mysql"));
-    fs::create_dir(&of_host).expect("a directory");
-    fs::write(of_host.join("member"), "host").expect("a file");
-    let of_user = tempfile::tempdir().expect("a directory");
+    let host_directory = Path::new("/var/lib").join(format!("{name}-mysql"));
+    fs::create_dir(&host_directory).expect("a directory");
+    fs::write(host_directory.join("member"), "host").expect("a file");
+    let user_directory = tempfile::tempdir().expect("a directory");
     let own = [
         "/var/lib/N-db",
         "/N-data",
@@ -24,13 +24,13 @@ pub fn each_node_has_its_own(world: &World) {
         "/usr/local/N",
     ]
     .map(|path| path.replace('N', name));
-    let others = [&of_host, of_user.path()].map(|path| path.to_string_lossy().into_owned());
+    let others = [&host_directory, user_directory.path()].map(|path| path.to_string_lossy().into_owned());
     let paths: Vec<_> = own.iter().chain(&others).enumerate().collect();
     let volume = |(index, path): &(usize, &String)| json!({"name": format!("v{index}"), "hostPath": {"path": path, "type": "DirectoryOrCreate"}});
     let mount = |(index, _): &(usize, &String)| json!({"name": format!("v{index}"), "mountPath": format!("/v/{index}")});
     let template = json!({"metadata": {"labels": {"app": "files"}}, "spec": {"terminationGracePeriodSeconds": 1,
-        "volumes": paths.iter().map(volume).into_iter().collect::<Vec<_>>(),
-        "containers": [{"name": "c", "image": "trireme/hello:1", "volumeMounts": paths.iter().map(mount).into_iter().collect::<Vec<_>>()}]}});
+        "volumes": paths.iter().map(volume).collect::<Vec<_>>(),
+        "containers": [{"name": "c", "image": "trireme/hello:1", "volumeMounts": paths.iter().map(mount).collect::<Vec<_>>()}]}});
     let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "files"},
         "spec": {"selector": {"matchLabels": {"app": "files"}}, "template": template}});
     world.apply(&set.to_string(), &[]);
@@ -51,7 +51,7 @@ pub fn each_node_has_its_own(world: &World) {
         }
     }
     for (index, path) in &paths {
-        let writer = if Path::new(path) == of_user.path() {
+        let writer = if Path::new(path) == user_directory.path() {
             pods[pods.len() - 1]
         } else {
             pods[0]
@@ -69,15 +69,14 @@ pub fn each_node_has_its_own(world: &World) {
     assert_eq!(
         own.iter()
             .filter(|path| Path::new(path).exists())
-            .into_iter()
             .collect::<Vec<_>>(),
         [""; 0]
     );
     assert_eq!(
-        fs::read_to_string(of_host.join("member")).expect("a file"),
+        fs::read_to_string(host_directory.join("member")).expect("a file"),
         "host"
     );
-    assert!(of_user.path().join("member").exists());
+    assert!(user_directory.path().join("member").exists());
     for directory in ["/usr/local/bin", "/etc/default"] {
         let refusal = world.trireme_refused(&["ssh", "1", "--", "touch", &format!("{directory}/{name}")]);
         assert!(refusal.contains("Read-only"), "{refusal}");
@@ -92,7 +91,7 @@ pub fn each_node_has_its_own(world: &World) {
         &format!("/var/lib/trireme-etc/{name}/member"),
     ]);
     world.kubectl(&["delete", "daemonset/files", "--cascade=foreground"]);
-    fs::remove_file(of_host.join("member"))
-        .and_then(|()| fs::remove_dir(&of_host))
+    fs::remove_file(host_directory.join("member"))
+        .and_then(|()| fs::remove_dir(&host_directory))
         .expect("removed");
 }

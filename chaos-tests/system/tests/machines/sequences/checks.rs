@@ -82,7 +82,6 @@ fn volumes(cluster: &Cluster, api: &Api, model: &Model) {
             is_retained: is_retained(volume),
             files: read_files(&cluster.worker, text(&volume["spec"]["local"]["path"])),
         })
-        .into_iter()
         .collect();
     let objects = &model.stored.objects;
     let claimed = objects.claimed();
@@ -94,7 +93,6 @@ fn volumes(cluster: &Cluster, api: &Api, model: &Model) {
             is_retained: objects.retained.contains(volume),
             files: Some(files(model, *volume)),
         })
-        .into_iter()
         .collect();
     assert_eq!(found, expected, "the volumes differ from the model's");
 }
@@ -106,9 +104,10 @@ fn settled_volumes(api: &Api) -> Vec<Value> {
         let claims = api.list("persistentvolumeclaims");
         let is_settled = |volume: &Value| {
             let owns = |claim: &Value| claim["metadata"]["uid"] == volume["spec"]["claimRef"]["uid"];
-            match claims.iter().any(owns) {
-                true => volume["status"]["phase"] == "Bound",
-                false => volume["status"]["phase"] == "Released" && is_retained(volume),
+            if claims.iter().any(owns) {
+                volume["status"]["phase"] == "Bound"
+            } else {
+                volume["status"]["phase"] == "Released" && is_retained(volume)
             }
         };
         volumes = api.list("persistentvolumes");

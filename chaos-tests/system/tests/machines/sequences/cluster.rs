@@ -96,7 +96,6 @@ impl Cluster {
                 }
                 None => json!({"identity": {}}),
             })
-            .into_iter()
             .collect();
         let file = json!({
             "apiVersion": "apiserver.config.k8s.io/v1",

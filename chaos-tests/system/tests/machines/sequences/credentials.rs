@@ -44,7 +44,7 @@ impl Proof {
             }
             Holder::JoinToken => {
                 let token = server.trireme("token create");
-                Self::Token(token.split('.').take(2).into_iter().collect::<Vec<_>>().join("."))
+                Self::Token(token.split('.').take(2).collect::<Vec<_>>().join("."))
             }
         }
     }

@@ -51,12 +51,7 @@ pub fn rehearse(cluster: &mut Cluster, source: Source, model: &Model) {
     });
     let path =
         |volume: &serde_json::Value| format!("persistentvolumes/{}", text(&volume["metadata"]["name"]));
-    let volumes: Vec<_> = api
-        .list("persistentvolumes")
-        .iter()
-        .map(path)
-        .into_iter()
-        .collect();
+    let volumes: Vec<_> = api.list("persistentvolumes").iter().map(path).collect();
     for volume in &volumes {
         api.send(
             Method::PATCH,

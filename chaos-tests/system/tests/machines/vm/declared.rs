@@ -32,12 +32,7 @@ fn declared() -> anyhow::Result<()> {
     let workload = &Workload::create(&network, &machines[0], &["w1", "w2"])?;
     workload.check()?;
     let running = containers(workload)?;
-    let starts = |all: &[Machine]| {
-        all.iter()
-            .map(|machine| machine.sh(STARTS))
-            .into_iter()
-            .collect::<Vec<_>>()
-    };
+    let starts = |all: &[Machine]| all.iter().map(|machine| machine.sh(STARTS)).collect::<Vec<_>>();
     let before = starts(&machines);
     set_up(&mut machines, &tokens);
     let all = &machines[..];

@@ -112,7 +112,6 @@ mod tests {
                 .expect("a map")
                 .keys()
                 .cloned()
-                .into_iter()
                 .collect::<std::collections::BTreeSet<_>>()
         };
         assert_eq!(keys(&all), keys(&schema["properties"]));

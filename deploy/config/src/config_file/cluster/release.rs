@@ -61,12 +61,7 @@ impl WantedRelease {
     /// Fails unless there is a binary for each of a cluster's architectures.
     pub fn check(&self, architectures: &BTreeSet<String>) -> anyhow::Result<()> {
         if matches!(self, Self::Single(_)) && architectures.len() > 1 {
-            let all = architectures
-                .iter()
-                .cloned()
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(" and ");
+            let all = architectures.iter().cloned().collect::<Vec<_>>().join(" and ");
             bail!(
                 "`release` has one binary, but the machines are {all}; give each of these keys its own `from` and `sha256`"
             );

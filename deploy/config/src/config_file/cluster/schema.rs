@@ -83,7 +83,7 @@ fn flag_schema(flag: &Arg) -> Value {
     let one = if matches!(flag.get_action(), ArgAction::SetTrue) || parsed == TypeId::of::<bool>() {
         json!({"type": "boolean"})
     } else if !possible.is_empty() {
-        json!({"enum": possible.iter().map(|value| value.get_name()).into_iter().collect::<Vec<_>>()})
+        json!({"enum": possible.iter().map(|value| value.get_name()).collect::<Vec<_>>()})
     } else if integers.iter().any(|integer| parsed == *integer) {
         json!({"type": "integer"})
     } else {

@@ -19,12 +19,7 @@ fn line(name: &'static str, machine: &str) -> Result<String, String> {
     let command = Command::new(name).args(keys.map(|key| Arg::new(key).long(key)));
     let flags = parse(FILE).unwrap().flags(&command, machine);
     let flags = flags.map_err(|error| error.to_string())?;
-    Ok(flags
-        .into_values()
-        .flatten()
-        .into_iter()
-        .collect::<Vec<_>>()
-        .join(" "))
+    Ok(flags.into_values().flatten().collect::<Vec<_>>().join(" "))
 }
 
 #[test]
@@ -124,7 +119,6 @@ machines: [{name: w1, role: worker, node-labels: 'a=no,c=d', system-reserved: {c
             .unwrap()
             .into_values()
             .flatten()
-            .into_iter()
             .collect::<Vec<_>>(),
         expected
     );

@@ -62,15 +62,10 @@ fn configured(fields: &str) -> Result<String, String> {
 fn every_field_changes_the_agents_configuration_or_is_refused_with_its_reason() {
     let mut fields: Vec<_> = catalogue::all()
         .filter(|(field, _)| !field.contains('.'))
-        .into_iter()
         .collect();
     fields.sort_by_key(|(field, _)| *field);
     assert_eq!(
-        fields
-            .iter()
-            .map(|(field, _)| *field)
-            .into_iter()
-            .collect::<Vec<_>>(),
+        fields.iter().map(|(field, _)| *field).collect::<Vec<_>>(),
         include_str!("fields.txt").lines().skip(1).collect::<Vec<_>>()
     );
     for (field, verdict) in fields {
