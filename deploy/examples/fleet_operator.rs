@@ -122,7 +122,6 @@ async fn main() -> anyhow::Result<()> {
             let users = fleets.state().into_iter().filter(uses);
             users
                 .map(|fleet| ObjectRef::from_obj_with(&*fleet, resource("Fleet")))
-                .into_iter()
                 .collect::<Vec<_>>()
         });
     }

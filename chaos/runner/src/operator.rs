@@ -232,14 +232,15 @@ async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result
     if writes == 0 {
         bail!("the operator has written nothing in any step; a slow operator needs a longer --settle");
     }
-    let watched = match trace.watched.is_empty() {
-        true => "nothing".to_owned(),
-        false => trace
+    let watched = if trace.watched.is_empty() {
+        "nothing".to_owned()
+    } else {
+        trace
             .watched
             .iter()
             .map(String::as_str)
             .collect::<Vec<_>>()
-            .join(", "),
+            .join(", ")
     };
     say(&format!(
         "{}  without faults, the operator watches: {watched}; its writes: {writes}",

@@ -39,9 +39,10 @@ pub async fn issued_certificates(cluster: &Cluster) -> kube::Result<()> {
     };
     if cluster.get(Secret, "ssl-internal").await?.is_none() {
         for object in ["ssl", "ssl-internal"].map(|name| secret(&database, name)) {
-            match cluster.is_repaired {
-                true => cluster.ensure(Secret, object).await?,
-                false => cluster.create(Secret, object).await?,
+            if cluster.is_repaired {
+                cluster.ensure(Secret, object).await?
+            } else {
+                cluster.create(Secret, object).await?
             }
         }
     }

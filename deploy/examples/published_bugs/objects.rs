@@ -65,12 +65,11 @@ impl Cluster {
     }
 
     pub async fn scale(&self, set: &Value, count: u64) -> kube::Result<()> {
-        match replicas(set) == count {
-            true => Ok(()),
-            false => {
-                self.patch(StatefulSet, DB, json!({"spec": {"replicas": count}}))
-                    .await
-            }
+        if replicas(set) == count {
+            Ok(())
+        } else {
+            self.patch(StatefulSet, DB, json!({"spec": {"replicas": count}}))
+                .await
         }
     }
 

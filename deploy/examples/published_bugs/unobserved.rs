@@ -51,8 +51,9 @@ pub async fn replication_factor(cluster: &Cluster) -> kube::Result<()> {
         return Ok(());
     };
     let factor = database["spec"]["factor"].as_u64().unwrap_or(1);
-    match cluster.is_repaired || replicas(&database) >= factor {
-        true => cluster.scale(&set, replicas(&database).max(factor)).await,
-        false => Ok(()),
+    if cluster.is_repaired || replicas(&database) >= factor {
+        cluster.scale(&set, replicas(&database).max(factor)).await
+    } else {
+        Ok(())
     }
 }

@@ -155,11 +155,7 @@ impl Sorted {
             }
             _ => Some(format!("--{ours}={value}")),
         };
-        let values: Vec<_> = component
-            .values(name)
-            .filter(|value| !value.is_empty())
-            .into_iter()
-            .collect();
+        let values: Vec<_> = component.values(name).filter(|value| !value.is_empty()).collect();
         let mut add = |values: &[&str], origin: String| {
             self.settings.push(Setting {
                 name: ours.to_owned(),
@@ -255,11 +251,7 @@ pub fn usable(
         let with = |choice: &[usize]| {
             [
                 &kept[..],
-                &choice
-                    .iter()
-                    .map(|at| rest[*at].clone())
-                    .into_iter()
-                    .collect::<Vec<_>>(),
+                &choice.iter().map(|at| rest[*at].clone()).collect::<Vec<_>>(),
             ]
             .concat()
         };

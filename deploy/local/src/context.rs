@@ -165,7 +165,6 @@ pub fn clusters_of_root(path: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names
         .filter(|name| profile::check_name(name).is_ok())
         .map(str::to_owned)
-        .into_iter()
         .collect::<Vec<_>>())
 }
 

@@ -63,7 +63,6 @@ fn running_servers(cluster: &Cluster) -> anyhow::Result<Vec<&Machine>> {
     let servers = profile.servers.iter();
     let running: Vec<_> = servers
         .filter(|server| cluster.processes.find(&server.name).is_some())
-        .into_iter()
         .collect();
     ensure!(
         !running.is_empty(),

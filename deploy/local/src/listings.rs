@@ -215,7 +215,7 @@ mod tests {
         let states = BTreeMap::new();
         let nodes = Node::all(&profile, &states);
         assert_eq!(
-            nodes.iter().map(Node::role_text).into_iter().collect::<Vec<_>>(),
+            nodes.iter().map(Node::role_text).collect::<Vec<_>>(),
             [
                 "node",
                 "2 simulated in zone-1",

@@ -65,7 +65,6 @@ impl Cluster {
     pub fn nodes(&self) -> Vec<String> {
         (1..=self.settings.nodes)
             .map(|number| format!("{}-{number}", self.name))
-            .into_iter()
             .collect()
     }
 

@@ -172,7 +172,6 @@ impl SnapshotStore {
         let paths: Vec<_> = sources
             .chain([target.clone()])
             .map(|path| path.to_string_lossy().into_owned())
-            .into_iter()
             .collect();
         // One `cp` copies all entries, because hard links join them. It keeps holes and whiteouts.
         // With `--archive` alone, it would lose extended attributes without a word.

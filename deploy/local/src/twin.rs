@@ -219,7 +219,6 @@ fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<St
                 name: machine.name.clone(),
                 ..listed.clone()
             })
-            .into_iter()
             .collect();
     }
     if profile.upstream_timings {

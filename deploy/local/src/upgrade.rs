@@ -87,15 +87,11 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
 /// Fails if a turn would wait for a machine that is down, and so hold the lock that starting it needs.
 fn ensure_enough_run(cluster: &Cluster) -> anyhow::Result<()> {
     let profile = &cluster.profile;
-    let members: Vec<_> = profile
-        .machines()
-        .filter(|one| profile.has_member(one))
-        .into_iter()
-        .collect();
+    let members: Vec<_> = profile.machines().filter(|one| profile.has_member(one)).collect();
     let quorum = members.len() / 2 + 1;
     for (group, needed) in [(members, quorum), (profile.servers.iter().collect::<Vec<_>>(), 1)] {
         let found = group.iter().map(|one| cluster.processes.find(&one.name));
-        let runs: Vec<_> = found.map(|process| process.is_some()).into_iter().collect();
+        let runs: Vec<_> = found.map(|process| process.is_some()).collect();
         if let Some(down) = blocker(&runs, needed) {
             cluster.ensure_started()?;
             let reason = "is down, and an upgrade without `--force` needs it";

@@ -69,7 +69,7 @@ impl Children {
 
     /// Returns a check of whether a child process has exited for good, because the cluster has removed it.
     pub(crate) fn is_any_removed(&self) -> impl Fn() -> bool + use<> {
-        let ended: Vec<_> = self.0.iter().map(|part| part.ended.clone()).into_iter().collect();
+        let ended: Vec<_> = self.0.iter().map(|part| part.ended.clone()).collect();
         move || ended.iter().any(CancellationToken::is_cancelled)
     }
 

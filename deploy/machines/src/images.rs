@@ -234,9 +234,10 @@ fn own_server_data(access: &Access) -> anyhow::Result<Option<PathBuf>> {
 
 /// Explains a failed request to an agent. The client's own message would blame an API server.
 fn why(error: &anyhow::Error) -> String {
-    match is_rejection(error) {
-        true => explain(error),
-        false => error.root_cause().to_string(),
+    if is_rejection(error) {
+        explain(error)
+    } else {
+        error.root_cause().to_string()
     }
 }
 

@@ -84,7 +84,6 @@ fn lacking(saved: &str, is_set: impl Fn(&str) -> bool) -> Variables {
         Some(
             parts
                 .map(|part| part.replace("\\\"", "\""))
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join("\\"),
         )
@@ -105,7 +104,7 @@ pub(crate) fn pass_on(pki: &Path, start: impl FnOnce(&Path) -> anyhow::Result<()
 }
 
 fn write(file: &Path, variables: &Variables) -> anyhow::Result<()> {
-    let text: String = variables.iter().map(line).into_iter().collect();
+    let text: String = variables.iter().map(line).collect();
     files::write(file, text.as_bytes(), files::SECRET)
 }
 
@@ -134,7 +133,7 @@ mod tests {
     fn a_process_takes_only_the_saved_variables_that_it_lacks() {
         let url = r#"http://me:a\"$b\\@proxy.invalid/\"#;
         let mut saved = Variables::from(NAMES.map(|name| (name, url.to_owned())));
-        let text: String = saved.iter().map(line).into_iter().collect();
+        let text: String = saved.iter().map(line).collect();
         assert_eq!(lacking(&text, |_| false), saved);
         saved.retain(|name, _| !["HTTPS_PROXY", "NO_PROXY"].contains(name));
         assert_eq!(

@@ -249,7 +249,6 @@ async fn observe<F: Future<Output = Problems>>(
                 .into_iter()
                 .take(MAX_SHOWN)
                 .map(|problem| problem.description)
-                .into_iter()
                 .collect();
             bail!(
                 "{}{}",

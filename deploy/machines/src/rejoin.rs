@@ -110,12 +110,7 @@ async fn is_dispensable(env: &Env, server: &Server) -> anyhow::Result<()> {
     let asked = others
         .iter()
         .map(|other| quorum::find(env, &pki, slice::from_ref(other)));
-    let answers: Vec<_> = try_join_all(asked)
-        .await?
-        .into_iter()
-        .flatten()
-        .into_iter()
-        .collect();
+    let answers: Vec<_> = try_join_all(asked).await?.into_iter().flatten().collect();
     let voters = |answer: &quorum::Current| answer.members.iter().filter(|member| !member.is_learner).count();
     let current = answers.iter().find(|answer| answers.len() > voters(answer) / 2).context(
         "the other members have no quorum without this one: start them, run `trireme server reset-quorum` on a sound one, \

@@ -153,9 +153,10 @@ async fn unrevoke(store: &StoreClient, selection: &Selection) -> anyhow::Result<
             certificate.user
         );
     }
-    match was_listed {
-        true => println!("taken back: {}", describe(&revoked)),
-        false => println!("nothing was changed, because the list has no such revocation"),
+    if was_listed {
+        println!("taken back: {}", describe(&revoked))
+    } else {
+        println!("nothing was changed, because the list has no such revocation")
     }
     Ok(())
 }

@@ -170,9 +170,10 @@ pub async fn remove_machine(options: &Remove) -> anyhow::Result<()> {
     let env = Env::production();
     let name = &options.name;
     let server = saved_server(&options.pki)?.context("run this command as root on a server")?;
-    let members = match server.external.is_ours() {
-        true => store(&env, &server)?.list().await?,
-        false => Vec::new(),
+    let members = if server.external.is_ours() {
+        store(&env, &server)?.list().await?
+    } else {
+        Vec::new()
     };
     let machines = records::all(&StoreClient::new(&env, &server)?).await?;
     let admin = admin_conf(&options.pki);
@@ -196,10 +197,7 @@ pub async fn remove_machine(options: &Remove) -> anyhow::Result<()> {
     // The machine isn't lost while its agent runs. Its Node would still look ready just after a power cut.
     let hosts = endpoints.iter().map(|endpoint| host(endpoint));
     let hosts = hosts.chain(node.as_ref().and_then(api::internal_address));
-    let agents: Vec<_> = hosts
-        .map(|host| format!("{host}:{AGENT_PORT}"))
-        .into_iter()
-        .collect();
+    let agents: Vec<_> = hosts.map(|host| format!("{host}:{AGENT_PORT}")).collect();
     endpoints.extend(agents);
     endpoints.dedup();
     for endpoint in endpoints {

@@ -56,11 +56,12 @@ impl Record {
             // Machines record themselves only after an API server has claimed the store, as must this record.
             ensure!(!machines.is_empty(), "no server has used the store yet");
             // A store that somebody runs by hand has no such record, even if it has the cluster's certificates.
-            let members = match machines.iter().any(|machine| machine.member) {
-                true => server.store_members(env)?.list().await?,
-                false => Vec::new(),
+            let members = if machines.iter().any(|machine| machine.member) {
+                server.store_members(env)?.list().await?
+            } else {
+                Vec::new()
             };
-            let members: Vec<_> = members.iter().map(KnownMember::from).into_iter().collect();
+            let members: Vec<_> = members.iter().map(KnownMember::from).collect();
             let topology = plan::adopt(Size::of(&machines).servers, &members);
             store.replace(TOPOLOGY, 0, &topology).await?;
         }

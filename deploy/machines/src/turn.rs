@@ -132,9 +132,12 @@ impl<'a> Turn<'a> {
 
     /// Extends the turn. Returns false if this candidate doesn't have it.
     pub async fn renew(&self) -> anyhow::Result<bool> {
-        self.update(|record| match record.is_held_by(&self.attempt, (self.now)()) {
-            true => self.take(record),
-            false => Ok(None),
+        self.update(|record| {
+            if record.is_held_by(&self.attempt, (self.now)()) {
+                self.take(record)
+            } else {
+                Ok(None)
+            }
         })
         .await
     }

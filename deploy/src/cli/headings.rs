@@ -115,7 +115,7 @@ pub(super) fn add(mut command: Command, path: &str) -> Command {
             .flags
             .iter()
             .flat_map(|pattern| matching(&command, pattern));
-        let ids: Vec<_> = flags.map(|flag| flag.get_id().clone()).into_iter().collect();
+        let ids: Vec<_> = flags.map(|flag| flag.get_id().clone()).collect();
         for (order, id) in ids.into_iter().enumerate() {
             // This moves the flag to the end, and clap orders headings by their first flags.
             command = command.mut_arg(id, |flag| flag.help_heading(heading.title).display_order(order));

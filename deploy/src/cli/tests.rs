@@ -142,11 +142,7 @@ fn commands_that_show_something_take_the_same_flags() {
             assert_eq!(output.get_short(), Some('o'), "{path}");
             let values = output.get_possible_values();
             assert_eq!(
-                values
-                    .iter()
-                    .map(|value| value.get_name())
-                    .into_iter()
-                    .collect::<Vec<_>>(),
+                values.iter().map(|value| value.get_name()).collect::<Vec<_>>(),
                 ["text", "json"],
                 "{path}"
             );

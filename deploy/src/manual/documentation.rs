@@ -32,7 +32,6 @@ fn the_cluster_files_are_valid() {
     let blocks = pages.iter().flat_map(|(_, page)| blocks(page, "yaml"));
     let files: Vec<_> = blocks
         .filter(|block| block.contains("apiVersion: trireme.io/v1\nkind: Cluster"))
-        .into_iter()
         .collect();
     assert!(!files.is_empty());
     for text in files {

@@ -133,7 +133,6 @@ impl WayBack<'_> {
             let names = members
                 .iter()
                 .map(|member| member.name.as_str())
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(", ");
             ensure!(

@@ -194,7 +194,7 @@ async fn others(
             .value("advertise-address")
             .map_or_else(|| rehearsed.settings.server.address.to_string(), str::to_owned);
         let others = rehearsed.api_servers.iter().filter(|address| **address != own);
-        return Ok(others.cloned().into_iter().collect::<Vec<_>>().join(", "));
+        return Ok(others.cloned().collect::<Vec<_>>().join(", "));
     };
     let own = etcd::peer_url(manifest)?;
     let members = etcd.members().await?;

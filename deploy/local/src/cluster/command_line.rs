@@ -216,13 +216,7 @@ mod tests {
     #[test]
     fn api_faults_go_to_the_server_and_a_size_to_the_nodes() {
         let lines = lines(r#""version":5,"api_faults":true,"node_size":{"cpus":2,"memory_mib":1024}"#);
-        let have = |flags: &str| {
-            lines
-                .iter()
-                .map(|line| line.contains(flags))
-                .into_iter()
-                .collect::<Vec<_>>()
-        };
+        let have = |flags: &str| lines.iter().map(|line| line.contains(flags)).collect::<Vec<_>>();
         assert_eq!(have(" --api-faults"), [true, false]);
         assert_eq!(have(" --node-cpus=2 --node-memory-mib=1024"), [false, true]);
     }
@@ -251,13 +245,7 @@ mod tests {
     #[test]
     fn upstream_timings_go_to_the_server_and_to_the_nodes() {
         let lines = lines(r#""version":5,"upstream_timings":true"#);
-        let have = |flag: &str| {
-            lines
-                .iter()
-                .map(|line| line.contains(flag))
-                .into_iter()
-                .collect::<Vec<_>>()
-        };
+        let have = |flag: &str| lines.iter().map(|line| line.contains(flag)).collect::<Vec<_>>();
         assert_eq!(have(" --node-monitor-grace-period=50s"), [true, false]);
         assert_eq!(have(" --node-lease-duration-seconds=40"), [false, true]);
     }

@@ -384,9 +384,10 @@ impl Cluster {
     async fn wait_for_move(&self, first: &Machine) -> anyhow::Result<()> {
         api::wait_for(START_TIMEOUT * 2, || async {
             self.must_run(&first.name)?;
-            Ok(match self.lacks_external_store(first)? {
-                true => Err("the server still uses its own member"),
-                false => Ok(()),
+            Ok(if self.lacks_external_store(first)? {
+                Err("the server still uses its own member")
+            } else {
+                Ok(())
             })
         })
         .await

@@ -129,7 +129,6 @@ impl Cluster {
         let voters = overview.store.iter().filter(|member| !member.learner);
         let voters: Vec<_> = voters
             .map(|member| (is_here(&member.endpoint), member.healthy))
-            .into_iter()
             .collect();
         // During a move of the store, the profile may name a member that the server doesn't have yet.
         let has_member = overview.store.iter().any(|member| is_here(&member.endpoint));
@@ -154,10 +153,7 @@ impl Cluster {
             let mut words = machine::entrance(profile, other);
             let program = self.program.to_string_lossy();
             words.extend(["--", &program, "remove", "--server", "--force", &server.name].map(str::to_owned));
-            command::run(
-                "nsenter",
-                &words.iter().map(String::as_str).into_iter().collect::<Vec<_>>(),
-            )?;
+            command::run("nsenter", &words.iter().map(String::as_str).collect::<Vec<_>>())?;
         }
         Ok(())
     }
@@ -175,12 +171,7 @@ fn keeps_quorum(voters: &[(bool, bool)]) -> bool {
     let has_majority = |voters: &[(bool, bool)]| {
         2 * voters.iter().filter(|(_, is_healthy)| *is_healthy).count() > voters.len()
     };
-    let staying: Vec<_> = voters
-        .iter()
-        .copied()
-        .filter(|(leaves, _)| !leaves)
-        .into_iter()
-        .collect();
+    let staying: Vec<_> = voters.iter().copied().filter(|(leaves, _)| !leaves).collect();
     has_majority(voters) && has_majority(&staying)
 }
 

@@ -41,7 +41,6 @@ impl Cluster {
             .stores
             .iter()
             .filter(|store| !self.is_made(store))
-            .into_iter()
             .collect();
         if new.is_empty() {
             return Ok(());
@@ -67,7 +66,6 @@ impl Cluster {
             .iter()
             .filter(is_retired)
             .cloned()
-            .into_iter()
             .collect::<Vec<_>>()
         {
             self.halt_machine(&machine).await?;

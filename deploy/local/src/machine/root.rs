@@ -176,13 +176,8 @@ impl<'a> Root<'a> {
             return Ok(());
         }
         // What the user can't list, or what isn't a directory, is shown as it is.
-        let entries = fs::read_dir(path).map(|entries| {
-            entries
-                .flatten()
-                .take(MAX_ENTRIES + 1)
-                .into_iter()
-                .collect::<Vec<_>>()
-        });
+        let entries =
+            fs::read_dir(path).map(|entries| entries.flatten().take(MAX_ENTRIES + 1).collect::<Vec<_>>());
         match entries {
             Ok(entries) if entries.len() <= MAX_ENTRIES => {
                 fs::create_dir_all(self.inside(path))?;

@@ -39,7 +39,7 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
 /// A single word without `--node` stays a machine, so that a mistyped name isn't run.
 fn interpret(options: &Ssh) -> (Option<&str>, Vec<&str>) {
     let is_line = |text: &str| text.contains(char::is_whitespace) && !Path::new(text).is_file();
-    let mut words: Vec<_> = options.command.iter().map(String::as_str).into_iter().collect();
+    let mut words: Vec<_> = options.command.iter().map(String::as_str).collect();
     let mut machine = options.node.as_deref();
     match options.machine.as_deref() {
         Some(first) if machine.is_some() || is_line(first) => words.insert(0, first),

@@ -109,7 +109,6 @@ mod tests {
                 .simulators
                 .iter()
                 .map(|machine| profile.share_of(machine))
-                .into_iter()
                 .collect();
             assert_eq!(shares, expected);
         }

@@ -120,7 +120,6 @@ fn open(sandbox: &Sandbox, needs: &Needs) -> anyhow::Result<()> {
         let said: Vec<_> = log
             .lines()
             .map(|line| line.trim_start_matches("trireme: "))
-            .into_iter()
             .collect();
         bail!(
             "failed to start the user namespace of cluster `{}`: {}",

@@ -94,7 +94,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     };
     let before = present.as_ref().map(|present| present.policy.clone());
     let changes = changes(&values(&before.unwrap_or_default())?, &values(policy)?);
-    let mut lines: Vec<_> = changes.iter().map(ToString::to_string).into_iter().collect();
+    let mut lines: Vec<_> = changes.iter().map(ToString::to_string).collect();
     if let Some(present) = &present {
         if present.passphrase != next.passphrase {
             lines.push("the passphrase changes".to_owned());

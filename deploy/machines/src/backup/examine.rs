@@ -94,7 +94,6 @@ pub async fn verify(options: &Verify, open: Open) -> anyhow::Result<()> {
         .iter()
         .filter_map(|result| result.as_ref().err())
         .map(explain)
-        .into_iter()
         .collect();
     ensure!(errors.is_empty(), errors.join("\n"));
     Ok(())

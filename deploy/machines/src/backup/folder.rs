@@ -209,7 +209,7 @@ async fn save_if_due(
     // A damaged backup must not displace a good one.
     found.retain(|(_, path)| own.contains(path) && !examined.damaged.contains(path));
     found.push((now, path.clone()));
-    let times: Vec<_> = found.iter().map(|(time, _)| (*time, ())).into_iter().collect();
+    let times: Vec<_> = found.iter().map(|(time, _)| (*time, ())).collect();
     for (_, old) in found.iter().rev().skip(retention::kept(policy, &times)) {
         std::fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
     }

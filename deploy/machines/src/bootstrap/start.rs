@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn outage() -> Vec<anyhow::Error> {
-        (0..100).map(|_| anyhow!("no leader")).into_iter().collect()
+        (0..100).map(|_| anyhow!("no leader")).collect()
     }
 
     #[tokio::test(start_paused = true)]

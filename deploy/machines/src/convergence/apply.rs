@@ -175,7 +175,7 @@ impl Cluster {
         if !changes {
             return wait(access, record, state, &absent).await.map(|_| others_change);
         }
-        let mut enforced: Vec<_> = deviating.iter().map(|machine| machine.part).into_iter().collect();
+        let mut enforced: Vec<_> = deviating.iter().map(|machine| machine.part).collect();
         enforced.extend(file.has(Section::Servers).then_some(Part::Server));
         let next = wanted.write(record, &self.stored, &enforced).await?;
         let next = next.context("the cluster's settings have just changed; run the command again")?;

@@ -36,7 +36,7 @@ pub(super) async fn check(access: &Access, record: &Record, release: &WantedRele
         .map(|server| server.architecture)
         .chain(node_architectures);
     // The stored record of a machine that has long been down may name no architecture.
-    let all: BTreeSet<_> = all.filter(|name| !name.is_empty()).into_iter().collect();
+    let all: BTreeSet<_> = all.filter(|name| !name.is_empty()).collect();
     release.check(&all)?;
     let is_ordered = Order::read(&record.store)
         .await?
@@ -128,11 +128,7 @@ pub(super) async fn apply(
                 if let Some((name, reason)) = failure(&machines) {
                     bail!("{}", printable(&format!("failed to upgrade {name}: {reason}")));
                 }
-                let left: Vec<_> = machines
-                    .iter()
-                    .filter(|machine| !machine.is_upgraded())
-                    .into_iter()
-                    .collect();
+                let left: Vec<_> = machines.iter().filter(|machine| !machine.is_upgraded()).collect();
                 let Some(first) = left.first() else { break };
                 format!(
                     "{} of {} machines are left, among them {}",

@@ -144,7 +144,7 @@ impl<'a> Coordinator<'a> {
             })
         };
         let behind = record.servers().await?.into_iter().filter(is_behind);
-        let behind: BTreeSet<_> = behind.map(|server| server.address).into_iter().collect();
+        let behind: BTreeSet<_> = behind.map(|server| server.address).collect();
         if behind.is_empty() {
             return Ok(false);
         }

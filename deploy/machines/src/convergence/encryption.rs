@@ -79,7 +79,7 @@ pub(super) async fn check(
     let running = servers
         .iter()
         .filter_map(|server| server.report.as_ref()?.running.as_ref());
-    let mut others: BTreeSet<_> = running.chain([present]).map(digest).into_iter().collect();
+    let mut others: BTreeSet<_> = running.chain([present]).map(digest).collect();
     others.remove(&digest(wanted));
     if others.is_empty() {
         return Ok(());

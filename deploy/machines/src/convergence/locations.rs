@@ -59,10 +59,7 @@ pub(super) fn ignored(file: &ClusterFile, machines: &[Joined]) -> Vec<String> {
         .chain([&file.servers, &file.nodes]);
     let keys = sections.flat_map(|flags| flags.keys().map(String::as_str));
     let is_compared = |key: &str| matches!(key, "address" | "no-node" | "region" | "zone");
-    let keys: BTreeSet<_> = keys
-        .filter(|key| !is_shared(key) && !is_compared(key))
-        .into_iter()
-        .collect();
+    let keys: BTreeSet<_> = keys.filter(|key| !is_shared(key) && !is_compared(key)).collect();
     if !keys.is_empty() {
         notes.push(format!(
             "note: `apply` ignores what describes one machine: {}; to change that, repeat `init` or `join` there with the flag",

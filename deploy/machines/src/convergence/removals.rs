@@ -78,7 +78,6 @@ impl Removals {
             lines
                 .iter()
                 .map(|line| format!("\n  {}", printable(line)))
-                .into_iter()
                 .collect::<String>()
         };
         // A question that goes into a file would wait forever.

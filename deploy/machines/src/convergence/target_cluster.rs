@@ -94,7 +94,6 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
             has_node: nodes.iter().any(|node| node.name_any() == server.name),
             address: Some(server.address),
         })
-        .into_iter()
         .collect();
     // A restored copy lists its original's nodes, without their addresses.
     let is_reachable = |node: &&Node| {
@@ -113,7 +112,6 @@ pub(super) async fn machines(record: &Record, nodes: &[Node]) -> anyhow::Result<
             has_node: true,
             address: internal_address(node).map(str::to_owned),
         })
-        .into_iter()
         .collect();
     all.extend(workers);
     Ok(all)

@@ -85,7 +85,6 @@ impl Wanted {
         let changes = self.changes(state).into_iter();
         let mut lines: Vec<_> = changes
             .map(|(subject, change)| format!("{subject}: {change}"))
-            .into_iter()
             .collect();
         for (path, digest) in &self.servers.files {
             if state

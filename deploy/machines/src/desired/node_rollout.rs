@@ -186,7 +186,6 @@ impl NodeRollout {
         let behind: Vec<_> = nodes
             .iter()
             .filter(|node| node.report.revision != revision)
-            .into_iter()
             .collect();
         let mut awaited = behind.iter().filter(|node| node.health != Health::Lost);
         let is_checking =

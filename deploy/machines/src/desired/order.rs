@@ -55,9 +55,10 @@ impl Order {
     }
 
     pub(crate) fn wanted(&self) -> WantedRelease {
-        match self.architectures.is_empty() {
-            true => WantedRelease::Single(self.release.clone()),
-            false => WantedRelease::ByArchitecture(self.architectures.clone()),
+        if self.architectures.is_empty() {
+            WantedRelease::Single(self.release.clone())
+        } else {
+            WantedRelease::ByArchitecture(self.architectures.clone())
         }
     }
 

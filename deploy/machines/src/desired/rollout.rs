@@ -50,7 +50,6 @@ impl PendingUpgrade {
         let machines: Vec<_> = all
             .filter(|machine| machine.outcome.is_none())
             .map(|machine| machine.name)
-            .into_iter()
             .collect();
         let sha256 = order.release.sha256;
         Ok((!machines.is_empty()).then_some(Self { sha256, machines }))
@@ -200,7 +199,6 @@ impl Rollout {
             .machines
             .iter()
             .filter(|machine| machine.deviates())
-            .into_iter()
             .collect();
         let evidence = deviating.iter().take(MAX_NODES);
         let evidence = evidence.map(|machine| format!("{}: {}", machine.title(), machine.state()));

@@ -123,7 +123,6 @@ pub fn flags_of(values: &Values) -> Flags {
                 Value::String(text) => format!("--{key}={text}"),
                 number => format!("--{key}={number}"),
             })
-            .into_iter()
             .collect::<Vec<_>>()
     };
     values

@@ -85,7 +85,6 @@ fn network_manager(configuration: Option<&str>) -> Finding {
     let unmanaged: Vec<_> = lists
         .flat_map(|list| list.split([',', ';']))
         .map(str::trim)
-        .into_iter()
         .collect();
     let covers = |pattern: &str, device: &str| {
         pattern

@@ -125,7 +125,7 @@ pub fn family(address: Option<IpAddr>) -> Option<Finding> {
         _ => Kernel::call_blocking(NETLINK_TIMEOUT, Kernel::links).ok()?,
     };
     let infos = links.iter().flat_map(|link| &link.addresses);
-    let mut all: Vec<_> = infos.map(|info| info.net.addr()).into_iter().collect();
+    let mut all: Vec<_> = infos.map(|info| info.net.addr()).collect();
     all.retain(|address| match address {
         IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
         IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),

@@ -123,7 +123,6 @@ fn check_optional_parts(
             let message = format!("another program has the port {port}/{kind}, which {what} needs");
             PORTS.warning(message, "stop it; `ss -lntup` shows which one")
         })
-        .into_iter()
         .collect()
 }
 
@@ -200,7 +199,6 @@ mod tests {
             .flat_map(|finding| finding.message.split([' ', ',']));
         words
             .filter(|word| word.contains('/'))
-            .into_iter()
             .collect::<Vec<_>>()
             .join(" ")
     }

@@ -90,16 +90,10 @@ fn judge(missing: &[&Program]) -> Finding {
     let names = missing
         .iter()
         .map(ToString::to_string)
-        .into_iter()
         .collect::<Vec<_>>()
         .join(", ");
-    let repair = distribution().installation(
-        &missing
-            .iter()
-            .map(|program| program.package)
-            .into_iter()
-            .collect::<Vec<_>>(),
-    );
+    let repair =
+        distribution().installation(&missing.iter().map(|program| program.package).collect::<Vec<_>>());
     match missing
         .iter()
         .map(|program| program.loss)
@@ -147,7 +141,6 @@ mod tests {
         let missing: Vec<_> = PROGRAMS
             .iter()
             .filter(|program| program.need == Need::OwnRuntime)
-            .into_iter()
             .collect();
         let finding = judge(&missing);
         assert_eq!(
@@ -162,7 +155,6 @@ mod tests {
         let missing: Vec<_> = PROGRAMS
             .iter()
             .filter(|program| program.name == "bandwidth")
-            .into_iter()
             .collect();
         assert_eq!(judge(&missing).verdict, Verdict::Warning);
     }

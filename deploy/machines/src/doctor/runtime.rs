@@ -97,7 +97,7 @@ fn judge(containerd: Option<Version>, runc: Option<Version>, origin: Origin, tod
         runc.filter(|runc| *runc < RUNC)
             .map(|runc| format!("runc {runc} may lack the fixes for known escapes from containers")),
     ];
-    let flaws: Vec<_> = flaws.into_iter().flatten().into_iter().collect();
+    let flaws: Vec<_> = flaws.into_iter().flatten().collect();
     if !flaws.is_empty() {
         return RUNTIME.warning(flaws.join(", and "), origin.remedy());
     }

@@ -103,7 +103,7 @@ impl Catalog {
         for load in self.loads.iter_mut().filter(|load| load.archive == archive) {
             load.names = Some(names.iter().cloned().collect());
         }
-        let outdated: Vec<_> = self.outdated().map(str::to_owned).into_iter().collect();
+        let outdated: Vec<_> = self.outdated().map(str::to_owned).collect();
         for archive in &outdated[..outdated.len().saturating_sub(MAX_OUTDATED)] {
             self.forget(archive);
         }
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(catalog.to_send(&words("old other new")), ["new"]);
         assert_eq!(catalog.surplus(&words("old new mine")).archives, ["old"]);
         let back = loaded(&[("old", "app"), ("new", "app"), ("old", "app")]);
-        assert_eq!(back.outdated().into_iter().collect::<Vec<_>>(), ["new"]);
+        assert_eq!(back.outdated().collect::<Vec<_>>(), ["new"]);
     }
 
     #[test]
@@ -292,7 +292,7 @@ mod tests {
         for (archive, architecture) in [("old", "arm64"), ("x86", "arm64"), ("arm", "amd64")] {
             catalog.exclude(archive, architecture);
         }
-        assert_eq!(catalog.outdated().into_iter().collect::<Vec<_>>(), ["old"]);
+        assert_eq!(catalog.outdated().collect::<Vec<_>>(), ["old"]);
         assert_eq!(catalog.for_architecture("amd64").to_send(&[]), ["x86"]);
         assert_eq!(catalog.for_architecture("arm64").to_send(&[]), ["arm"]);
     }
@@ -303,7 +303,7 @@ mod tests {
         catalog.remove("pause");
         catalog.repair(&["real".to_owned()].into());
         assert_eq!(catalog.to_send(&[]), ["real"]);
-        assert_eq!(catalog.outdated().into_iter().collect::<Vec<_>>(), ["hidden"]);
+        assert_eq!(catalog.outdated().collect::<Vec<_>>(), ["hidden"]);
         assert_eq!(catalog.surplus(&words("real")), Surplus::default());
     }
 
@@ -328,6 +328,6 @@ mod tests {
         assert_eq!(catalog.outdated().count(), 0);
         assert_eq!(catalog.to_send(&words("first between last")), ["between", "last"]);
         catalog.name("between", &words("app"));
-        assert_eq!(catalog.outdated().into_iter().collect::<Vec<_>>(), ["first"]);
+        assert_eq!(catalog.outdated().collect::<Vec<_>>(), ["first"]);
     }
 }

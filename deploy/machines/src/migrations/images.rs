@@ -35,12 +35,7 @@ pub async fn repair(env: &Env, server: &Server) -> anyhow::Result<()> {
             tracing::warn!("failed to parse the ConfigMap {NAME}; rebuilding it from the servers' archives");
             Catalog::default()
         });
-        let mut missing: Vec<_> = catalog
-            .to_send(&[])
-            .into_iter()
-            .map(str::to_owned)
-            .into_iter()
-            .collect();
+        let mut missing: Vec<_> = catalog.to_send(&[]).into_iter().map(str::to_owned).collect();
         missing.retain(|archive| !confirmed.contains(archive));
         if !missing.is_empty() {
             confirmed.extend(archives_on_nodes(server, &servers, &missing).await?);

@@ -89,9 +89,10 @@ pub(super) fn evaluate(overview: &Overview) -> Vec<Region> {
         Region {
             name: name.clone(),
             zones: here.filter_map(|place| place.zone.clone()).collect(),
-            survives_loss: match enough.contains(&Some(false)) {
-                true => Some(false),
-                false => (!enough.contains(&None)).then_some(true),
+            survives_loss: if enough.contains(&Some(false)) {
+                Some(false)
+            } else {
+                (!enough.contains(&None)).then_some(true)
             },
             members_left: left[0],
             servers_left: left[1],

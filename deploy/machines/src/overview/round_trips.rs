@@ -48,7 +48,6 @@ pub(super) async fn measure(access: &Access, overview: &Overview) -> Vec<RoundTr
                 between: [members[a].name.clone(), members[b].name.clone()],
                 ms: one_way(a, b).into_iter().chain(one_way(b, a)).reduce(f64::min),
             })
-            .into_iter()
             .collect::<Vec<_>>();
         if pairs.iter().all(|pair| pair.ms.is_some()) || later.contains(&None) {
             break;

@@ -57,7 +57,6 @@ impl Overview {
             self.identity
                 .iter()
                 .map(|identity| format!("id: {identity}"))
-                .into_iter()
                 .collect::<Vec<_>>(),
             disabled.into_iter().collect::<Vec<_>>(),
             certificate.into_iter().collect::<Vec<_>>(),
@@ -65,7 +64,6 @@ impl Overview {
             self.backup_schedule
                 .iter()
                 .map(|schedule| format!("backups: {schedule}"))
-                .into_iter()
                 .collect::<Vec<_>>(),
             problem_lines(&self.diagnosis, self.diagnosed),
         ]
@@ -207,14 +205,7 @@ fn region_lines(region: &Region) -> [String; 2] {
         Some(false) => "the cluster DOESN'T survive its loss",
         None => "unknown whether the cluster survives its loss",
     };
-    let zones = match region
-        .zones
-        .iter()
-        .cloned()
-        .into_iter()
-        .collect::<Vec<_>>()
-        .join(", ")
-    {
+    let zones = match region.zones.iter().cloned().collect::<Vec<_>>().join(", ") {
         none if none.is_empty() => none,
         zones => format!(" ({zones})"),
     };

@@ -80,7 +80,6 @@ pub(super) fn describe(user: &str, mentions: &[Mention]) -> String {
             .iter()
             .take(SHOWN)
             .map(|one| one.object.escape_debug().to_string())
-            .into_iter()
             .collect();
         let more = if own.len() > SHOWN { " and more" } else { "" };
         return format!(

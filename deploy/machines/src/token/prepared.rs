@@ -43,7 +43,6 @@ impl Token {
                 .as_ref()
                 .chunks(PROOF_BYTES)
                 .map(hex::encode)
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(".")
                 + DOMAIN,

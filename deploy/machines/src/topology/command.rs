@@ -111,7 +111,6 @@ pub fn watch(connect: Connect<'_>, to: StoreKind) -> LocalBoxFuture<'_, anyhow::
             .census
             .dedicated()
             .map(|member| member.name.clone())
-            .into_iter()
             .collect();
         while let Some(present) = step {
             let done = until(STEP_TIMEOUT, async || {
@@ -136,7 +135,6 @@ pub fn watch(connect: Connect<'_>, to: StoreKind) -> LocalBoxFuture<'_, anyhow::
             .members
             .iter()
             .map(|member| member.name.clone())
-            .into_iter()
             .collect();
         let working = view.census.members.iter().filter(|member| member.works).count();
         steps.finish(&format!(

@@ -214,14 +214,7 @@ impl Follower<'_> {
             .store_members(self.env)?
             .ensure(&next.peer_url())
             .await?;
-        members::remember(
-            pki,
-            &listed
-                .iter()
-                .map(KnownMember::from)
-                .into_iter()
-                .collect::<Vec<_>>(),
-        )?;
+        members::remember(pki, &listed.iter().map(KnownMember::from).collect::<Vec<_>>())?;
         write_config(pki, Part::Server, &next)?;
         tracing::info!("the store moves to the servers, so this one restarts with a member");
         Ok(Restart)
@@ -232,13 +225,7 @@ impl Follower<'_> {
         tracing::info!("the store moves to its own machines, so this server's member leaves it");
         let store = server.store_members(env)?;
         // The saved list is where this server will look for the store.
-        let listed: Vec<_> = store
-            .list()
-            .await?
-            .iter()
-            .map(KnownMember::from)
-            .into_iter()
-            .collect();
+        let listed: Vec<_> = store.list().await?.iter().map(KnownMember::from).collect();
         members::remember(&server.keys.pki, &listed)?;
         files::write(&moving(&server.keys.pki), b"", files::PUBLIC)?;
         // A machine whose record has a member would leave the cluster with it.

@@ -74,7 +74,7 @@ fn a_cluster_without_a_record_gets_what_it_is() {
         };
         plan::adopt(
             census.servers.len(),
-            &census.members.iter().map(known).into_iter().collect::<Vec<_>>(),
+            &census.members.iter().map(known).collect::<Vec<_>>(),
         )
     };
     assert_eq!(adopted("mmM"), settled(Stacked, 3, 0));
@@ -166,7 +166,7 @@ fn no_step_lowers_the_tolerance_below_that_of_the_destination() {
                     1 => letter.to_ascii_uppercase(),
                     _ => letter,
                 };
-                let machines: String = letters.chars().enumerate().map(kill).into_iter().collect();
+                let machines: String = letters.chars().enumerate().map(kill).collect();
                 let mut census = census(&machines);
                 let (Some(before), Ok(step)) = (spare(&census), plan::next(to, order, &census)) else {
                     continue;

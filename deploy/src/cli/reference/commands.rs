@@ -36,7 +36,6 @@ pub fn page(program: &Command) -> Vec<String> {
         let links: Vec<_> = names
             .iter()
             .map(|name| format!("[`{name}`](#trireme-{name})"))
-            .into_iter()
             .collect();
         row(&[heading, &links.join(", ")])
     });

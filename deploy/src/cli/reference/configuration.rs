@@ -33,10 +33,7 @@ pub fn page(program: &Command) -> Vec<String> {
     let readers = crate::cli::tests::all(program, "")
         .into_iter()
         .filter(|(_, command)| has_flag(command, "config"));
-    let mut links: Vec<_> = readers
-        .map(|(path, _)| link("commands.md", &path))
-        .into_iter()
-        .collect();
+    let mut links: Vec<_> = readers.map(|(path, _)| link("commands.md", &path)).collect();
     links.sort();
     let mut blocks = vec![
         INTRODUCTION.to_owned(),
@@ -50,10 +47,7 @@ pub fn page(program: &Command) -> Vec<String> {
                 .into_iter()
                 .filter(|flag| flag.get_long() != Some("config"));
             blocks.extend(group.heading.map(|heading| format!("### {heading} ({role})")));
-            blocks.push(table(
-                &COLUMNS,
-                &keys.map(flag_row).into_iter().collect::<Vec<_>>(),
-            ));
+            blocks.push(table(&COLUMNS, &keys.map(flag_row).collect::<Vec<_>>()));
         }
     }
     blocks.push(CLUSTER_FILE.to_owned());
@@ -167,12 +161,7 @@ fn value_type(property: &Value) -> String {
         return literal(value);
     }
     if let Some(values) = property["enum"].as_array() {
-        return values
-            .iter()
-            .map(literal)
-            .into_iter()
-            .collect::<Vec<_>>()
-            .join(", ");
+        return values.iter().map(literal).collect::<Vec<_>>().join(", ");
     }
     match property["type"].as_str().or(property["type"][0].as_str()) {
         Some("object") => "map".to_owned(),

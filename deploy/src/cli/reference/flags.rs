@@ -42,7 +42,6 @@ impl Description {
                 Some(help) => format!("`{}` ({})", value.get_name(), escape(&help.to_string())),
                 None => code(value.get_name()),
             })
-            .into_iter()
             .collect();
         if !values.is_empty() {
             description.text += &format!(" Values: {}.", values.join(", "));
@@ -68,7 +67,6 @@ pub fn groups(command: &Command) -> Vec<Group<'_>> {
         .filter(|flag| {
             !flag.is_hide_set() && !matches!(flag.get_action(), ArgAction::Help | ArgAction::Version)
         })
-        .into_iter()
         .collect();
     flags.sort_by_key(|flag| !flag.is_positional());
     // The flags of a heading are adjacent: see `headings::add`.

@@ -43,7 +43,6 @@ pub fn row(cells: &[&str]) -> String {
     let cells: Vec<_> = cells
         .iter()
         .map(|cell| cell.replace('|', "\\|").replace('\n', " "))
-        .into_iter()
         .collect();
     format!("| {} |", cells.join(" | "))
 }

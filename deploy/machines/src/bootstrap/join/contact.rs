@@ -41,7 +41,6 @@ impl Contact {
                 .names()
                 .into_iter()
                 .filter(|name| prepared::is_proof(name))
-                .into_iter()
                 .collect(),
             address,
             ca_pem,
