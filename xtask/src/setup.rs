@@ -140,7 +140,6 @@ pub fn compiler() -> anyhow::Result<()> {
 
 /// Installs what building and running a cluster need.
 pub fn clusters() -> anyhow::Result<()> {
-    apt::warn_of_unmarked_policy();
     install_missing(&[FOR_BUILDS, FOR_CLUSTERS].concat())?;
     // A cluster runs without it.
     if let Err(error) = kubectl::ensure() {
@@ -169,7 +168,6 @@ pub fn applications() -> anyhow::Result<()> {
 
 /// Installs what all tasks but `vm` need.
 pub fn everything() -> anyhow::Result<()> {
-    apt::warn_of_unmarked_policy();
     system_tests()?;
     install_missing(&[APPLICATIONS, FOR_LINTS, FOR_PACKAGES, FOR_COMPARISONS].concat())
 }

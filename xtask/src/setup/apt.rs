@@ -6,8 +6,6 @@ use std::path::Path;
 use std::process::Command;
 
 const POLICY: &str = "/usr/sbin/policy-rc.d";
-/// What an interrupted run of an earlier release has left there.
-const UNMARKED_POLICY: &str = "#!/bin/sh\nexit 101\n";
 /// The packages that would start a service, each with the name of its systemd unit.
 const SERVICES: &[(&str, &str)] = &[
     ("containerd", "containerd"),
@@ -26,21 +24,6 @@ pub fn install(packages: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Administrators write the same two lines, so only the user can decide to remove them.
-pub fn warn_of_unmarked_policy() {
-    if is_unmarked(Path::new(POLICY)) {
-        eprintln!(
-            "warning: {POLICY} keeps all packages from starting and restarting their services, also after security \
-             updates. An interrupted `cargo xtask` of an earlier release leaves exactly this file. Unless it is \
-             yours, run `sudo rm {POLICY}`"
-        );
-    }
-}
-
-fn is_unmarked(policy: &Path) -> bool {
-    !policy.is_symlink() && std::fs::read_to_string(policy).is_ok_and(|text| text == UNMARKED_POLICY)
-}
-
 fn command(privilege: Privilege, policy: &Path, packages: &[&str]) -> Command {
     let services = SERVICES.iter().filter(|(package, _)| packages.contains(package));
     let services: Vec<_> = services.map(|(_, service)| *service).collect();
@@ -52,7 +35,7 @@ fn command(privilege: Privilege, policy: &Path, packages: &[&str]) -> Command {
 
 #[cfg(test)]
 mod tests {
-    use super::{Command, Path, Privilege, UNMARKED_POLICY, command, is_unmarked};
+    use super::{Command, Path, Privilege, command};
     use std::fs;
 
     /// Installs etcd with stand-ins, and returns their calls. That for apt-get ends with `last`.
@@ -105,11 +88,10 @@ mod tests {
     fn a_policy_that_may_be_the_administrators_stays() {
         let directory = tempfile::tempdir().unwrap();
         let policy = directory.path().join("policy");
-        for (text, is_reported) in [(UNMARKED_POLICY, true), ("#!/bin/sh\n# Mine.\nexit 101\n", false)] {
+        for text in ["#!/bin/sh\nexit 101\n", "#!/bin/sh\n# Mine.\nexit 101\n"] {
             fs::write(&policy, text).unwrap();
             install(directory.path(), "true");
             assert_eq!(fs::read_to_string(&policy).unwrap(), text);
-            assert_eq!(is_unmarked(&policy), is_reported);
         }
     }
 }
