@@ -2,7 +2,7 @@
 //!
 //! - On a machine that was set up by `init` or `join`, it upgrades only that machine ([`machine`]).
 //! - For a local cluster, it upgrades all machines (see the crate `trireme-local`).
-//! - It refuses while a machine runs a release that is too old to run beside the new one ([`skew`]).
+//! - It refuses while a machine runs a release that is too old to run beside the new one (`skew`).
 //! - A machine is only stopped while the cluster can tolerate its loss. Pods keep running.
 //! - If the release doesn't start on a machine, that machine rolls back, and no further machine is changed.
 
@@ -13,7 +13,7 @@ pub mod machine;
 pub mod release;
 mod restarts;
 mod service;
-pub mod skew;
+pub(crate) mod skew;
 
 use std::time::Duration;
 

@@ -214,12 +214,15 @@ fn a_service_keeps_its_port_and_answers_after_a_half_close() {
 }
 
 #[test]
-fn a_cluster_of_release_0_3_keeps_its_volume_its_image_and_its_mounts() {
+fn a_cluster_of_release_0_3_needs_a_new_image_and_keeps_its_volume_and_its_mounts() {
     let client = Client::new(&["local", "old"]);
     let record = r#"{"version": 1, "kind": {"container": "docker"}, "id": 48879, "api_port": 0,
         "image": "own:1", "shared": ["/home/a"]}"#;
     client.write(&format!("{SANDBOX}/enclosure.json"), record);
     client.write("engine/volumes/trireme-trireme-0000beef/released", "");
+    assert!(client.run("status", 1).contains("own:1 must be of this release"));
+
+    fs::remove_file(client.path("engine/old")).unwrap();
     assert_eq!(client.run("status", 3), "released\n");
     let started = client.read("engine/started");
     assert!(
@@ -227,12 +230,4 @@ fn a_cluster_of_release_0_3_keeps_its_volume_its_image_and_its_mounts() {
         "{started}"
     );
     assert_eq!(client.run("mount a:/a", 0), "mounted for 1000\n");
-
-    fs::remove_file(client.path("engine/local")).unwrap();
-    assert!(client.run("status", 1).contains("own:1 must be of this release"));
-    assert!(
-        client
-            .path("engine/volumes/trireme-trireme-0000beef/released")
-            .exists()
-    );
 }

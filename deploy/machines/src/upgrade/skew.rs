@@ -45,19 +45,6 @@ pub struct TooOld(String);
 #[derive(Debug, Default)]
 pub(crate) struct Versions(BTreeSet<(String, String)>);
 
-/// Fails if one of these processes on this host is too old to run beside `release`. Each comes with the name of
-/// its machine. For a local cluster, they are all its machines.
-pub fn check_processes<'a>(
-    release: &Release,
-    processes: impl IntoIterator<Item = (&'a str, Identity)>,
-) -> Result<(), TooOld> {
-    let mut versions = Versions::default();
-    for (machine, process) in processes {
-        versions.add_process(machine, process);
-    }
-    versions.check_for(release)
-}
-
 impl Versions {
     /// Asks the binary of a running process, which may no longer be the one at its path.
     pub fn add_process(&mut self, machine: &str, process: Identity) {

@@ -115,7 +115,7 @@ async fn with_se_linux_the_runtime_relabels_all_mounts_but_those_of_the_host() {
 }
 
 #[tokio::test]
-async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_stay() {
+async fn new_pods_get_the_kubelets_layout_but_an_old_empty_dir_and_the_files_of_a_kubelet_stay() {
     let mut world = World::new().await;
     let own = world.config.pods_dir();
     let public = world.config.kubelet_dir.join("pods");
@@ -134,7 +134,7 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
         volumes.chain([dir.join("etc-hosts")]).collect::<Vec<_>>()
     };
     let stock = |dir| layout(dir, "empty-dir/e configmap/m secret/s downward-api/d nfs/pv");
-    let mut old = layout(
+    let old = layout(
         own.join("old"),
         "empty-dir/e projected/m projected/s projected/d nfs/data",
     );
@@ -144,11 +144,11 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
         write(&world, file).await;
     }
     // An old emptyDir stays where it is, and is mounted at the kubelet's path.
-    let stored = std::mem::replace(&mut old[0], stock(public.join("old")).remove(0));
+    let stored = &old[0];
     let _agent = world.start();
     for (name, wanted) in [
         ("new", stock(public.join("new"))),
-        ("old", old),
+        ("old", stock(public.join("old"))),
         ("taken", stock(own.join("taken"))),
     ] {
         pod(&world, name, &volumes);
