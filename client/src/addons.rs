@@ -16,8 +16,8 @@ pub use catalog::Wanted;
 
 use crate::advice::{self, Names};
 use crate::cluster::Cluster;
-use crate::command::On;
 use crate::output::Output;
+use crate::selection::On;
 use anyhow::{Context as _, bail};
 use catalog::{ADDONS, Addon, BUILT_IN, Switch};
 use clap::{Args, Subcommand};

@@ -1,19 +1,10 @@
 //! The client's part of the command line.
 
 use crate::cluster::Cluster;
+use crate::selection::On;
 use crate::{addons, dashboard, debug, history, release, undo, why};
 use clap::{Args, Subcommand};
 use std::process::ExitCode;
-
-/// A command's own flags, and the flags `S` that select its cluster. Those are the binary's, because only it
-/// knows how clusters are set up.
-#[derive(Debug, Args)]
-pub struct On<T: Args, S: Args> {
-    #[command(flatten)]
-    pub options: T,
-    #[command(flatten)]
-    pub selection: S,
-}
 
 #[derive(Debug, Subcommand)]
 pub enum Command<S: Args> {

@@ -7,7 +7,7 @@ mod mask;
 mod secret_index;
 
 use crate::cluster::Cluster;
-use crate::command::On;
+use crate::selection::On;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 

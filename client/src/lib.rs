@@ -15,6 +15,7 @@ pub mod leaders;
 pub mod output;
 pub mod pod_network;
 mod release;
+mod selection;
 pub mod status;
 mod subject;
 mod undo;

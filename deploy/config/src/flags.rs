@@ -10,6 +10,7 @@ mod protection;
 mod ranges;
 mod reviewers;
 mod runtime;
+mod simulator;
 mod timers;
 
 pub use api::{ApiSettings, BudgetFlags};
@@ -22,10 +23,10 @@ pub(crate) use protection::encryption_providers;
 pub use protection::{LOCAL_AUDIT_DIRECTORY, Protection};
 pub use ranges::{LARGE_POD_CIDR, Ranges};
 pub use runtime::{AgentRuntime, runtime_handlers};
+pub use simulator::SimulatedNodes;
 pub use timers::StoreTimers;
 
 use crate::machine::AgentDirectories;
-use crate::simulated_nodes::SimulatedNodes;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt::Display;

@@ -4,7 +4,7 @@ pub mod chaos;
 pub mod fault;
 pub mod minikube;
 
-use crate::minikube::{Anything, CopyFile, Defaults, Ip, Kubectl, Mount, Ssh};
+use self::minikube::{Anything, CopyFile, Defaults, Ip, Kubectl, Mount, Ssh};
 use crate::profile::{self, regions};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};

@@ -10,8 +10,9 @@ use std::pin::pin;
 use std::time::Duration;
 use support::Env;
 use tokio::task::JoinSet;
+use trireme_config::flags::SimulatedNodes;
 use trireme_config::pki::Pki;
-use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SimulatedNodes, node_name};
+use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, node_name};
 use trireme_host::{process, runtime};
 
 /// The pause between two nodes. Each begins with a handshake, and the last must renew its Lease
