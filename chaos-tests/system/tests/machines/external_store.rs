@@ -114,8 +114,16 @@ fn the_store_moves_to_machines_of_its_own() {
     // A server without a member keeps its name after its death.
     let name = second.name().to_owned();
     status_says(&server, &[], 0, &["API servers: 2 of 2 ready", &name]);
-    let refused = server.output(paths::trireme(), &["server", "remove", &name]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("is still running"));
+    assert!(
+        server
+            .refuses(&format!("server remove {name}"))
+            .contains("still running")
+    );
+    assert!(
+        server
+            .refuses(&format!("remove --server --force {name}"))
+            .contains("is still running")
+    );
     second.kill();
     let members = server.trireme("server list");
     assert!(
