@@ -3,7 +3,6 @@
 use crate::founding::{first_answer, five_machines, init, lan, status_says, tell};
 use std::time::Instant;
 use test_harness::host::Daemon;
-use test_harness::paths;
 use test_harness::wait;
 
 #[test]
