@@ -1,7 +1,7 @@
 //! `trireme apply`, for local clusters and others.
 
 use crate::cluster::Cluster;
-use crate::{access, choice, migrations, twin};
+use crate::{access, choice, machine, twin};
 use trireme_client::addons::declared;
 use trireme_config::check::Severity;
 use trireme_config::config_file::cluster::{self, ClusterFile};
@@ -30,7 +30,7 @@ pub async fn run(options: &Apply) -> anyhow::Result<()> {
     {
         // Only root can read the server's keys and settings.
         crate::cluster::require_root(name)?;
-        migrations::refuse_outdated_processes(&Cluster::open(name)?.profile)?;
+        machine::refuse_outdated(&Cluster::open(name)?.profile)?;
     }
     // Going back is a repair, and often has the risks of the change that it undoes.
     let least = if file.is_some() {

@@ -116,7 +116,7 @@ impl Cluster {
         require_root(name)?;
         let guard = profile::lock_existing(name)?;
         let cluster = Self::open(name)?;
-        migrations::refuse_outdated_processes(&cluster.profile)?;
+        machine::refuse_outdated(&cluster.profile)?;
         Ok((guard, cluster))
     }
 
@@ -252,8 +252,13 @@ impl Cluster {
         self.launch_machines(steps, &outage, selection).await?;
         trireme_client::leaders::wait(&self.client()?, START_TIMEOUT).await?;
         if migrations::has_unrecorded_images(&self.profile)? {
+            let access = self.access()?;
+            let nodes = self.own_nodes(&access).await?;
             steps
-                .step("recording the loaded images", migrations::record_images(self))
+                .step(
+                    "recording the loaded images",
+                    migrations::record_images(&self.profile, &access, &nodes),
+                )
                 .await?;
         }
         self.launch_simulators(steps).await?;
@@ -472,7 +477,7 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
     let is_new = known.is_none();
     let profile = match known {
         Some(profile) => {
-            migrations::refuse_outdated_processes(&profile)?;
+            machine::refuse_outdated(&profile)?;
             profile
         }
         None => {

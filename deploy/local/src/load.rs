@@ -31,7 +31,7 @@ async fn connect(target: &Target) -> anyhow::Result<(Access, Vec<Node>)> {
         .map_err(|error| cluster.note_if_down(error))?;
     if migrations::has_unrecorded_images(&cluster.profile)? {
         let _guard = profile::lock_existing(&name)?;
-        migrations::record_images(&cluster).await?;
+        migrations::record_images(&cluster.profile, &access, &nodes).await?;
     }
     Ok((access, nodes))
 }

@@ -171,6 +171,12 @@ pub fn exists(profile: &Profile, node: &Machine) -> bool {
     is_namespace(&Files::new(profile, node).mounts)
 }
 
+/// Fails if the cluster runs, and a release has started it that this one can't take over from.
+pub fn refuse_outdated(profile: &Profile) -> anyhow::Result<()> {
+    let has_resolver = resolv_conf(profile).exists();
+    migrations::refuse_outdated_processes(profile, has_resolver, |node| exists(profile, node))
+}
+
 /// Unpins the node's namespaces. The kernel destroys them when their last process exits.
 pub fn remove(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     Files::new(profile, node).remove()

@@ -11,32 +11,35 @@
 //! in the same way. Profiles of all formats are read as they are. A cluster that has no `server.yaml` and
 //! `agent.yaml` gets them at its start, as a new one does.
 
-use crate::cluster::Cluster;
-use crate::machine;
 use crate::profile::{Machine, Profile, Role};
 use anyhow::{Context as _, ensure};
+use k8s_openapi::api::core::v1::Node;
 use std::path::{Path, PathBuf};
 use trireme_config::flags::LOCAL_AUDIT_DIRECTORY;
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::{self, Processes};
+use trireme_machines::access::Access;
 use trireme_machines::images;
 
 /// Fails if a release before 0.4.0 has started the cluster, and it still runs.
 ///
 /// An upgrade to 0.4.0 has replaced the processes of such a cluster, but hasn't given it the resolver and
 /// the namespaces that a start creates.
-pub fn refuse_outdated_processes(profile: &Profile) -> anyhow::Result<()> {
+pub fn refuse_outdated_processes(
+    profile: &Profile,
+    has_resolver: bool,
+    has_namespaces: impl Fn(&Machine) -> bool,
+) -> anyhow::Result<()> {
     let processes = Processes::new(&profile.run_directory(), &profile.logs());
     let is_outdated = |machine: &Machine| {
         let lacks_namespaces = machine.has_runtime()
-            && !machine::exists(profile, machine)
+            && !has_namespaces(machine)
             && !process::namespace_processes(&profile.namespace_of(machine)).is_empty();
         lacks_namespaces
             || processes.find(&machine.name).is_some_and(|process| {
                 let environment = std::fs::read(format!("/proc/{}/environ", process.pid));
-                is_outdated_environment(&environment.unwrap_or_default())
-                    || !machine::resolv_conf(profile).exists()
+                is_outdated_environment(&environment.unwrap_or_default()) || !has_resolver
             })
     };
     let mut machines = profile
@@ -78,11 +81,9 @@ pub fn has_unrecorded_images(profile: &Profile) -> anyhow::Result<bool> {
 ///
 /// Each file goes only once the cluster has it, so an interruption loses nothing. One that fails to load stays,
 /// with a warning. The nodes that had it still have their own link to it.
-pub async fn record_images(cluster: &Cluster) -> anyhow::Result<()> {
-    let access = cluster.access()?;
-    let nodes = cluster.own_nodes(&access).await?;
-    for file in archives_by_age(&images_directory(&cluster.profile))? {
-        let loading = async { images::load(&access, &nodes, &std::fs::read(&file)?, |_| {}).await };
+pub async fn record_images(profile: &Profile, access: &Access, nodes: &[Node]) -> anyhow::Result<()> {
+    for file in archives_by_age(&images_directory(profile))? {
+        let loading = async { images::load(access, nodes, &std::fs::read(&file)?, |_| {}).await };
         match loading.await {
             Ok(_) => files::remove(&file)?,
             Err(error) => eprintln!(
