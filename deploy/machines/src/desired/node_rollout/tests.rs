@@ -39,7 +39,7 @@ fn each_distinct_change_is_tried_on_one_ready_node_before_all_follow() {
     }
     assert_eq!(progress.step(&nodes, Duration::ZERO), Step::Enter(Stage::Done));
     assert_eq!(
-        (&progress.changes[0].keys).iter().collect::<Vec<_>>(),
+        progress.changes[0].keys.iter().collect::<Vec<_>>(),
         ["max-pods", "node-cpus"]
     );
 }
