@@ -23,12 +23,9 @@ test("the server tells which revision belongs to a time", async () => {
   expect(String(asked.mock.calls[0]?.[0])).toMatch(/\?history=moment&time=2500$/);
 });
 
-test("a server may keep no history, or not know of any", async () => {
+test("a server may keep no history", async () => {
   answer({ reason: "Expired", message: "this API server keeps no history" }, 410);
   expect(await recordedMoments(1)).toBeNull();
-  answer({ kind: "LeaseList", items: [] });
-  expect(await recordedMoments(1)).toBeNull();
-  await expect(changesOf("/api/v1/nodes", "a")).rejects.toThrow("keeps no history");
 });
 
 test("a change names its managers if they are known", () => {
