@@ -1,12 +1,5 @@
 import { afterEach, expect, test, vi } from "vitest";
-import {
-  changesOf,
-  headline,
-  possibleCauses,
-  recordedMoments,
-  type Change,
-  type Listed,
-} from "../src/history";
+import { headline, possibleCauses, recordedMoments, type Change, type Listed } from "../src/history";
 
 afterEach(() => {
   vi.restoreAllMocks();
