@@ -145,10 +145,13 @@ async fn new_pods_get_the_kubelets_layout_but_an_old_empty_dir_and_the_files_of_
     }
     // An old emptyDir stays where it is, and is mounted at the kubelet's path.
     let stored = &old[0];
+    // Running containers have the hosts file mounted, so it stays too.
+    let mut moved = stock(public.join("old"));
+    moved[5].clone_from(&old[5]);
     let _agent = world.start();
     for (name, wanted) in [
         ("new", stock(public.join("new"))),
-        ("old", stock(public.join("old"))),
+        ("old", moved),
         ("taken", stock(own.join("taken"))),
     ] {
         pod(&world, name, &volumes);
