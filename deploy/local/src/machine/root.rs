@@ -20,6 +20,7 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
     mount_remount, unmount,
 };
+use sha2::{Digest as _, Sha256};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -27,6 +28,8 @@ use std::path::{Path, PathBuf};
 
 /// Where the node keeps the `hostPath` volumes that it creates in the users' directories.
 pub const OWN_PATHS: &str = "/var/lib/trireme-paths";
+/// Has a second copy of each link that [`Root::link`] has made, by which it tells them from the node's own.
+const OUR_LINKS: &str = "/var/lib/trireme-links";
 const SHARED: [&str; 8] = [
     "/dev",
     "/proc",
@@ -229,19 +232,29 @@ impl<'a> Root<'a> {
         Ok(point)
     }
 
-    /// Makes the node's `path` a link to `target`, unless it is another kind of file.
+    /// Makes the node's `path` a link to `target`, unless the node has a file or a link of its own there.
     fn link(&self, target: &Path, path: &Path) -> io::Result<()> {
         let own = self.inside(path);
         let parent = own.parent().unwrap_or(self.directory);
         refuse_links(self.directory, parent)?;
         fs::create_dir_all(parent)?;
+        let records = self.inside(Path::new(OUR_LINKS));
+        refuse_links(self.directory, &records)?;
+        // The records are in one directory, because a path to one must not lead through another.
+        let record = records.join(hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes())));
         if own.is_symlink() {
+            let found = own.read_link()?;
+            if found != target && !record.read_link().is_ok_and(|recorded| recorded == found) {
+                return Ok(());
+            }
             fs::remove_file(&own)?;
+        } else if own.try_exists()? {
+            return Ok(());
         }
-        match symlink(target, &own) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            linked => linked,
-        }
+        fs::create_dir_all(&records)?;
+        disk::remove_file(&record)?;
+        symlink(target, &record)?;
+        symlink(target, &own)
     }
 
     fn protect(&self) -> anyhow::Result<()> {
@@ -341,6 +354,25 @@ mod tests {
             assert_refused(root.bind(&file), host);
             assert_refused(root.bind(host), host);
         });
+    }
+
+    #[test]
+    fn our_link_follows_the_hosts_and_the_nodes_own_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root {
+            directory: directory.path(),
+            read_only: Vec::new(),
+        };
+        let path = Path::new("/opt/current");
+        let own = root.inside(path);
+        for target in ["v1", "v2"].map(Path::new) {
+            root.link(target, path).unwrap();
+            assert_eq!(own.read_link().unwrap(), target);
+        }
+        fs::remove_file(&own).unwrap();
+        symlink("mine", &own).unwrap();
+        root.link(Path::new("v3"), path).unwrap();
+        assert_eq!(own.read_link().unwrap(), Path::new("mine"));
     }
 
     #[test]
