@@ -98,8 +98,8 @@ pub fn files_that_keep_the_bridge(config: &NodeAgentConfig) -> [PathBuf; 2] {
 pub fn route_new_pods(config: &NodeAgentConfig) -> io::Result<()> {
     let network = network_name(&config.node_name);
     for path in [CNI_FILE, HIDDEN_FILE].map(|name| config.cni_conf_dir().join(name)) {
-        // The agent replaces an unreadable or damaged file when it configures the network.
-        let content = std::fs::read(&path).unwrap_or_default();
+        // The agent replaces a missing or damaged file when it configures the network.
+        let content = disk::read(&path)?.unwrap_or_default();
         if let Some(routed) = with_routed_pods(&content, &network) {
             disk::write(&path, &serde_json::to_vec_pretty(&routed)?, 0o644)?;
             tracing::info!(path = %path.display(), "pods are now routed, and no longer attached to {POD_BRIDGE}");
@@ -180,6 +180,17 @@ mod tests {
             let list: Value = fs::read_to_string(file).unwrap().parse().unwrap();
             assert_eq!(&list["plugins"], expected, "{name} {network}");
         }
+    }
+
+    #[test]
+    fn the_record_stays_while_the_configuration_is_unreadable() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = NodeAgentConfig::new("a", [10, 0, 0, 1].into(), dir.path().into(), dir.path().into());
+        let record = dir.path().join(NETWORK_RECORD);
+        fs::write(&record, r#"{"pods": "bridged"}"#).unwrap();
+        fs::create_dir_all(config.cni_conf_dir().join(CNI_FILE)).unwrap();
+        assert!(route_new_pods(&config).is_err());
+        assert!(record.exists());
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! using the `emptyDir` volumes that it has there, and both of its directories are cleared when it ends.
 
 use nodeagent_server_runtime::context::Context;
+use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -56,9 +57,10 @@ fn find_old_container(pods_dir: &Path, processes: &Path) -> io::Result<Option<St
         return Ok(None);
     }
     for process in names(processes)? {
-        // Some entries aren't processes, and a process may have ended.
-        let mounts = fs::read(processes.join(process).join("mountinfo")).unwrap_or_default();
-        let mounts = String::from_utf8_lossy(&mounts);
+        if process.parse::<u32>().is_err() {
+            continue;
+        }
+        let mounts = mounts_of(&processes.join(process))?;
         // The fourth field is the path within the file system that the mount comes from.
         let sources = mounts.lines().filter_map(|line| line.split(' ').nth(3));
         for source in sources.filter(|source| source.ends_with(TERMINATION_FILE)) {
@@ -69,6 +71,27 @@ fn find_old_container(pods_dir: &Path, processes: &Path) -> io::Result<Option<St
         }
     }
     Ok(None)
+}
+
+/// Returns the `mountinfo` of a process, which is empty if the process has ended.
+fn mounts_of(process: &Path) -> io::Result<String> {
+    let path = process.join("mountinfo");
+    match fs::read(&path) {
+        Ok(mounts) => Ok(String::from_utf8_lossy(&mounts).into_owned()),
+        // A zombie has left its mount namespace, for which the kernel answers EINVAL.
+        Err(error)
+            if matches!(
+                error.raw_os_error().map(Errno::from_raw_os_error),
+                Some(Errno::NOENT | Errno::SRCH | Errno::INVAL)
+            ) =>
+        {
+            Ok(String::new())
+        }
+        Err(error) => Err(io::Error::new(
+            error.kind(),
+            format!("failed to read {}: {error}", path.display()),
+        )),
+    }
 }
 
 fn has_termination_file(containers: &Path) -> io::Result<bool> {
@@ -123,6 +146,13 @@ mod tests {
         write("proc/7/mountinfo", &mount("a/containers/c/00000001"));
         write("proc/8/mountinfo", &mount("b/containers/c/0.termination"));
         assert_eq!(found(), None);
+
+        // This process has ended. The mounts of the next one can't be read, so it may be the container.
+        write("proc/5/stat", "");
+        assert_eq!(found(), None);
+        write("proc/6/mountinfo/unreadable", "");
+        assert!(find_old_container(&root.path().join("pods"), &root.path().join("proc")).is_err());
+        fs::remove_dir_all(root.path().join("proc/6")).unwrap();
 
         write("proc/9/mountinfo", &mount("a/containers/c/0.termination"));
         assert_eq!(found().as_deref(), Some("a"));
