@@ -111,14 +111,25 @@ pub const KUBEADM: Tool = Tool::new(
     "from_conda kubernetes=1.34.3 etcd=3.4.16 coredns=1.8.4",
 );
 
+/// What [`bundle`] fetches.
+#[derive(Clone, Copy)]
+pub enum Bundle {
+    /// For use on this machine.
+    Programs,
+    /// For a package. The notices of the linked Go libraries take about two hundred more downloads.
+    WithAllNotices,
+}
+
 /// Returns the programs that every installation brings. They are in the directory `files`.
-pub fn bundle(platform: Platform) -> anyhow::Result<Tool> {
+pub fn bundle(platform: Platform, contents: Bundle) -> anyhow::Result<Tool> {
     Ok(Tool {
         name: "bundle",
-        script: match platform.debian {
-            "amd64" => "machine=amd64; . ./unpack.sh",
-            "arm64" => "machine=arm64; . ./unpack.sh",
-            other => anyhow::bail!("no programs are pinned for {other}"),
+        script: match (platform.debian, contents) {
+            ("amd64", Bundle::Programs) => "machine=amd64 kinds=amd64; . ./unpack.sh",
+            ("arm64", Bundle::Programs) => "machine=arm64 kinds=arm64; . ./unpack.sh",
+            ("amd64", Bundle::WithAllNotices) => "machine=amd64 kinds='amd64|notice'; . ./unpack.sh",
+            ("arm64", Bundle::WithAllNotices) => "machine=arm64 kinds='arm64|notice'; . ./unpack.sh",
+            (other, _) => anyhow::bail!("no programs are pinned for {other}"),
         },
         files: &[
             ("pins.txt", include_str!("../../deploy/packaging/bundle/pins.txt")),

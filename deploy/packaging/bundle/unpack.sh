@@ -1,5 +1,6 @@
-# Fetches the packages of `pins.txt` for the architecture $machine. Writes the programs to `files/lib/trireme`, and
-# their notices to `files/share/doc/trireme/bundled`. xtask runs it with the functions of `xtask/src/tools/sources.sh`.
+# Fetches the packages of `pins.txt` whose first word matches $kinds. Writes the programs for the architecture
+# $machine to `files/lib/trireme`, and their notices to `files/share/doc/trireme/bundled`. xtask runs it with the
+# functions of `xtask/src/tools/sources.sh`.
 case $machine in
     amd64) triple=x86_64-linux-gnu loader=/lib64/ld-linux-x86-64.so.2 ;;
     arm64) triple=aarch64-linux-gnu loader=/lib/ld-linux-aarch64.so.1 ;;
@@ -19,7 +20,7 @@ build scripts. `apt-get source SOURCE=VERSION` downloads it too.
 
 END
 snapshot=$(sed -n 's/^snapshot //p' pins.txt)
-grep -E "^($machine|notice) " pins.txt > wanted
+grep -E "^($kinds) " pins.txt > wanted
 while read -r kind sum archive file; do
     download_debian "$archive" "$file" "$snapshot" "$sum" > /dev/null < /dev/null
     IFS='|' read -r package source version linked <<END

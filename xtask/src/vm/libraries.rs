@@ -11,7 +11,9 @@ use std::process::Command;
 /// Fails if `binary` or a bundled program lacks a library or a symbol.
 pub fn check(binary: &Path, platform: Platform) -> anyhow::Result<()> {
     let oldest = tools::OLDEST_LIBRARIES.directory()?.join("lib");
-    let bundle = tools::bundle(platform)?.directory()?.join("files/lib/trireme");
+    let bundle = tools::bundle(platform, tools::Bundle::Programs)?
+        .directory()?
+        .join("files/lib/trireme");
     let loader = oldest.join("ld-linux-x86-64.so.2");
     let directories = [oldest, bundle.join("lib")];
     let mut programs = package::elf_files(&bundle)?;
