@@ -37,6 +37,8 @@ const FLAGS: &[&str] = &[
     "-fdata-sections",
     "-fPIE",
     "-fvisibility=hidden",
+    // GCC's garbage collector would start at 128 MiB, and take a twelfth of the time.
+    "--param=ggc-min-heapsize=1048576",
     "-std=c++20",
     "-w",
     "-include",

@@ -3,8 +3,9 @@
 use anyhow::{bail, ensure};
 
 pub const LEVELS: &str = include_str!("levels.txt");
-/// Smaller parts can use more cores and need less memory. Larger parts parse the headers less often.
-const FILES_IN_A_PART: usize = 64;
+/// Smaller parts can use more cores and need less memory. Larger parts parse the headers, and instantiate their
+/// templates, less often.
+const FILES_IN_A_PART: usize = 128;
 /// The optimisation levels, highest first. The last one is the default.
 const FLAGS: [&str; 3] = ["-O2", "-O1", "-Og"];
 
