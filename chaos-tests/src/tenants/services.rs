@@ -9,7 +9,7 @@ use futures::future::join_all;
 use http::Method;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kubeclient::{Delivery, Informer};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ fn watch_slices(tenant: &Tenant) -> Informer<EndpointSlice> {
         seen.lock().push(json!(slice));
         slice
     };
-    Informer::with_delivery(api, watcher::Config::default(), delivery, &tenant.env, record)
+    Informer::with_delivery(api, ListParams::default(), delivery, &tenant.env, record)
 }
 
 fn compare(pods: &[Value], replicas: usize, slices: &Informer<EndpointSlice>) -> anyhow::Result<()> {

@@ -93,7 +93,9 @@ impl<T: DeserializeOwned> Checkpoint<T> {
         {
             return Err(damaged("its checksum is wrong".to_owned()));
         }
-        serde_json::from_slice(bytes).map_err(|error| {
+        // `from_slice` would compile a second decoder of each Kubernetes kind in the file.
+        let text = str::from_utf8(bytes).map_err(|_| damaged("it isn't UTF-8".to_owned()))?;
+        serde_json::from_str(text).map_err(|error| {
             damaged(if error.is_eof() {
                 "it ends early".to_owned()
             } else {

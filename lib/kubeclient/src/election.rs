@@ -31,7 +31,7 @@ use candidacy::{Candidacy, Report};
 use futures::future::BoxFuture;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use parking_lot::Mutex;
 use renewal::Renewal;
 use requests::{LeaseError, LeaseRequests, Reply};
@@ -136,7 +136,7 @@ impl LeaderElection {
         let selector = format!("metadata.name={}", config.name);
         Self {
             requests: Arc::new(LeaseRequests::new(client, &config.namespace, &config.name)),
-            lease: Informer::new(api, watcher::Config::default().fields(&selector), env),
+            lease: Informer::new(api, ListParams::default().fields(&selector), env),
             identity: format!("{}_{}", config.identity, env.random.uuid()),
             config,
             env: env.clone(),

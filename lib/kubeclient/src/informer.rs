@@ -32,8 +32,8 @@ pub use table::ObjectKey;
 use crate::degraded::Degraded;
 use kind::{Converting, Kind};
 use kube::Api;
+use kube::api::ListParams;
 use kube::core::{DynamicObject, PartialObjectMeta};
-use kube::runtime::watcher;
 use kubekinds::Decode;
 use namespaces::Narrowing;
 use progress::Progress;
@@ -76,18 +76,18 @@ where
 {
     /// Starts an informer for the objects that `api` and the selectors of `config` select.
     /// Must be called inside a tokio runtime.
-    pub fn new(api: Api<K>, config: watcher::Config, env: &Env) -> Self {
+    pub fn new(api: Api<K>, config: ListParams, env: &Env) -> Self {
         Self::converting(api, config, env, |object| object)
     }
 
     /// Starts an informer for all objects of `api`.
     pub fn all(api: Api<K>, env: &Env) -> Self {
-        Self::new(api, watcher::Config::default(), env)
+        Self::new(api, ListParams::default(), env)
     }
 
     /// Like [`Informer::all`], but `trim` changes each object before it is stored.
     pub fn all_with(api: Api<K>, env: &Env, trim: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
-        Self::converting(api, watcher::Config::default(), env, move |mut object| {
+        Self::converting(api, ListParams::default(), env, move |mut object| {
             trim(&mut object);
             object
         })
@@ -101,7 +101,7 @@ impl Informer<PartialObjectMeta<DynamicObject>> {
         env: &Env,
         trim: fn(&mut PartialObjectMeta<DynamicObject>),
     ) -> Self {
-        let source = Source::new(api, watcher::Config::default(), Delivery::default());
+        let source = Source::new(api, ListParams::default(), Delivery::default());
         let trimmed = move |mut object| {
             trim(&mut object);
             object
@@ -115,7 +115,7 @@ impl<K: Send + Sync + 'static> Informer<K> {
     /// If `convert` panics, the informer lists again.
     pub fn converting<R>(
         api: Api<R>,
-        config: watcher::Config,
+        config: ListParams,
         env: &Env,
         convert: impl Fn(R) -> K + Send + Sync + 'static,
     ) -> Self
@@ -128,7 +128,7 @@ impl<K: Send + Sync + 'static> Informer<K> {
     /// Like [`Informer::converting`], with a cheaper delivery.
     pub fn with_delivery<R>(
         api: Api<R>,
-        config: watcher::Config,
+        config: ListParams,
         delivery: Delivery,
         env: &Env,
         convert: impl Fn(R) -> K + Send + Sync + 'static,

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Store, Writer};
 use nodeagent_core::{DnsRedirect, DnsSettings, Registries, Reservations, trim_service};
 use nodeagent_server_host::config::NodeAgentConfig;
@@ -449,9 +449,9 @@ impl Tasks {
         service_rules: Option<Arc<dyn RulesetSink>>,
         cancel: CancellationToken,
     ) -> OwnPods {
-        let selection = watcher::Config {
+        let selection = ListParams {
             page_size: None,
-            ..watcher::Config::default()
+            ..ListParams::default()
         };
         let selection = selection.fields(&format!("spec.nodeName={}", self.context.config.node_name));
         let bound = Arc::new(Informer::new(
@@ -488,8 +488,7 @@ impl Tasks {
     /// Starts the heartbeat, the status and the trials that decide whether the node is ready.
     /// Returns the informer of the agent's own Node.
     fn report_node(&mut self, sandbox_report: Option<node::SandboxReport>) -> Informer<Node> {
-        let own =
-            watcher::Config::default().fields(&format!("metadata.name={}", self.context.config.node_name));
+        let own = ListParams::default().fields(&format!("metadata.name={}", self.context.config.node_name));
         let informer = Informer::new(Api::all(self.context.client.clone()), own, &self.context.env);
         self.supervise("lease renewal", node::renew_lease);
         let nodes = informer.store().clone();

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
-use kube::runtime::watcher::Config;
+use kube::api::ListParams;
 use kube::{Api, Client};
 use kubeclient::{Degraded, Delivery, Index, Informer, is_unreadable};
 use parking_lot::Mutex;
@@ -30,7 +30,7 @@ macro_rules! watches {
                 Self {
                     $($name: Informer::with_delivery(
                         Api::all(client.clone()),
-                        Config::default(),
+                        ListParams::default(),
                         [$($delivery,)? Delivery::default()][0],
                         env,
                         $convert,

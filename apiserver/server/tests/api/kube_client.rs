@@ -6,7 +6,6 @@ use http::Method;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
-use kube::runtime::watcher;
 use kube::{Api, ResourceExt as _};
 use kubeclient::{ClientConfig, Credentials, Delivery, Informer};
 use serde_json::{Value, json};
@@ -102,7 +101,7 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
         has_deltas: true,
         unread: &[],
     };
-    let all = watcher::Config::default();
+    let all = ListParams::default();
     let env = Env::production();
     let informer = Informer::with_delivery(api.clone(), all, delivery, &env, |slice| slice);
     let mut changes = informer.subscribe();

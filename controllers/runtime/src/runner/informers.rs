@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kubeclient::{Degraded, Delivery, Informer, Store};
 use parking_lot::Mutex;
 use std::any::{Any, TypeId};
@@ -75,18 +75,12 @@ impl Informers {
                 } else {
                     Delivery::default()
                 };
-                Informer::with_delivery(
-                    api,
-                    watcher::Config::default(),
-                    delivery,
-                    &self.env,
-                    |mut object| {
-                        trim(&mut object);
-                        object
-                    },
-                )
+                Informer::with_delivery(api, ListParams::default(), delivery, &self.env, |mut object| {
+                    trim(&mut object);
+                    object
+                })
             } else {
-                Informer::new(api, watcher::Config::default().fields(fields), &self.env)
+                Informer::new(api, ListParams::default().fields(fields), &self.env)
             };
             let store: &dyn Any = informer.store();
             if let Some(pods) = store.downcast_ref::<Store<Pod>>() {

@@ -6,7 +6,7 @@ use super::source::{Delivery, Source};
 use super::table::Table;
 use super::{Store, Task};
 use kube::Api;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kubekinds::Decode;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub struct NarrowInformer<K> {
 impl<K: kube::Resource + Decode + Send + Sync + 'static> NarrowInformer<K> {
     /// Starts an informer. `api` must be that of all namespaces.
     pub fn new(api: Api<K>, env: &Env) -> Self {
-        let source = Source::new(api, watcher::Config::default(), Delivery::default());
+        let source = Source::new(api, ListParams::default(), Delivery::default());
         let kind = Converting::<K, K> {
             decoder: source.decoder(),
             from_json: K::from_json,

@@ -10,7 +10,6 @@ use http::{HeaderMap, HeaderValue, Request};
 use http_body_util::BodyExt as _;
 use kube::api::{ListParams, WatchParams};
 use kube::core::Status;
-use kube::runtime::watcher;
 use std::time::Duration;
 
 /// Asks for objects without a field of their metadata. Other servers than ours ignore it.
@@ -77,14 +76,14 @@ pub(super) struct Source {
     pub(super) delivery: Delivery,
     client: kube::Client,
     urls: kube::core::Request,
-    selection: watcher::Config,
+    selection: ListParams,
     is_metadata: bool,
 }
 
 impl Source {
     pub(super) fn new<R: kube::Resource>(
         api: kube::Api<R>,
-        selection: watcher::Config,
+        selection: ListParams,
         delivery: Delivery,
     ) -> Self {
         Self {

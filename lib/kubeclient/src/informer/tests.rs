@@ -1,5 +1,5 @@
 use super::reflector::{BATCH_EVENTS, BATCH_TIMEOUT, LARGE_STORE};
-use super::{Degraded, Delivery, Informer, watcher};
+use super::{Degraded, Delivery, Informer, ListParams};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use http::{Request, Response};
@@ -194,7 +194,7 @@ async fn a_delta_that_does_not_fit_causes_one_list_and_no_further_deltas() {
             has_deltas: true,
             ..Delivery::default()
         };
-        let informer = Informer::with_delivery(api, watcher::Config::default(), delivery, &env, |map| map);
+        let informer = Informer::with_delivery(api, ListParams::default(), delivery, &env, |map| map);
         sleep(Duration::from_secs(60)).await;
         let stored = informer.store().get("a").unwrap();
         assert_eq!(stored.metadata.resource_version.as_deref(), Some(revision));
@@ -238,7 +238,7 @@ fn standby(listed: usize, added: usize) -> (Informer<ConfigMap>, Arc<Mutex<Scrip
         has_deltas: true,
         ..Delivery::default()
     };
-    let informer = Informer::with_delivery(api, watcher::Config::default(), delivery, &env, |map| map);
+    let informer = Informer::with_delivery(api, ListParams::default(), delivery, &env, |map| map);
     informer.stand_by();
     (informer, script)
 }

@@ -7,7 +7,7 @@ use disk::Checkpoint;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kubeclient::{EventKind, Informer};
 use kuberules::built_in::{ANNOTATION, Disabled, NAMESPACE};
 use nodeagent_server_runtime::context::Context;
@@ -30,7 +30,7 @@ pub fn follow(context: Arc<Context>) -> BoxFuture<'static, ()> {
             Ok(None) => {}
             Err(error) => tracing::warn!(%error, "failed to load the list of disabled parts"),
         }
-        let selection = watcher::Config::default().fields(&format!("metadata.name={NAMESPACE}"));
+        let selection = ListParams::default().fields(&format!("metadata.name={NAMESPACE}"));
         let informer: Informer<Namespace> =
             Informer::new(Api::all(context.client.clone()), selection, &context.env);
         let mut changes = informer.subscribe();

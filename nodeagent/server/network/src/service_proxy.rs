@@ -26,7 +26,7 @@ use health::HealthServers;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kube::{Api, Client};
 use kubeclient::{Change, Delivery, Informer, Store};
 use kuberules::built_in::Part;
@@ -56,7 +56,7 @@ pub fn watch_slices(client: &Client, env: &Env) -> Informer<EndpointSlice> {
         unread: &[],
     };
     let api = Api::all(client.clone());
-    let all = watcher::Config::default();
+    let all = ListParams::default();
     Informer::with_delivery(api, all, delivery, env, |mut slice| {
         trim_slice(&mut slice);
         slice

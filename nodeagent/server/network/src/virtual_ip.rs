@@ -13,7 +13,7 @@ pub use machine::{check, check_for_take_over};
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Service;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kube::{Api, Client};
 use kubeclient::{Degraded, Informer, LeaderElection, LeaderElectionConfig, LeaseRecord};
 use machine::Machine;
@@ -152,9 +152,9 @@ impl<A: Address> Candidacy<'_, A> {
             return;
         }
         let config = LeaderElectionConfig::new(LEASE, name);
-        let named = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
+        let named = ListParams::default().fields(&format!("metadata.name={LEASE}"));
         let lease = Informer::new(Api::namespaced(client.clone(), &config.namespace), named, env);
-        let balanced = watcher::Config::default().fields("spec.type=LoadBalancer");
+        let balanced = ListParams::default().fields("spec.type=LoadBalancer");
         let services = Informer::new(Api::<Service>::all(client.clone()), balanced, env);
         let proxy = self.proxy.subscribe();
         let ip = self.address.ip().to_string();

@@ -3,7 +3,7 @@
 use super::protocol::Change;
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kube::{Api, Client};
 use kubeclient::{Changes, Informer, Store};
 use kuberules::built_in::{DNS_NAME, NAMESPACE};
@@ -15,7 +15,7 @@ use support::Env;
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn watch_settings(client: &Client, env: &Env) -> Informer<ConfigMap> {
-    let selection = watcher::Config::default().fields(&format!("metadata.name={DNS_NAME}"));
+    let selection = ListParams::default().fields(&format!("metadata.name={DNS_NAME}"));
     Informer::new(Api::namespaced(client.clone(), NAMESPACE), selection, env)
 }
 

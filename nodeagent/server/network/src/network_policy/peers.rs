@@ -4,7 +4,7 @@ use futures::StreamExt as _;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
 use kubeclient::{Changes, Delivery, Informer};
 use nodeagent_core::{
@@ -122,7 +122,7 @@ impl Peers {
             self.namespaces = None;
         } else if self.namespaces.is_none() {
             let api = Api::all(context.client.clone());
-            let all = watcher::Config::default();
+            let all = ListParams::default();
             let informer = Informer::converting(api, all, &context.env, trim_namespace);
             self.namespaces = Some(Watch::new(informer));
         }
@@ -146,7 +146,7 @@ impl Peers {
         };
         // The addresses of this node's pods come from the runtime.
         let fields = format!("spec.nodeName!={},{HAS_ADDRESS}", context.config.node_name);
-        let mut selection = watcher::Config::default().fields(&fields);
+        let mut selection = ListParams::default().fields(&fields);
         selection.label_selector = Some(wanted.label_selector()).filter(|labels| !labels.is_empty());
         let informer = Informer::with_delivery(api, selection, DELIVERY, &context.env, |pod: Pod| {
             let version = pod.resource_version().and_then(|text| text.parse().ok());

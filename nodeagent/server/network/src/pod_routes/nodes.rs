@@ -1,7 +1,7 @@
 //! Watches the Nodes for what routes and WireGuard read of them.
 
 use k8s_openapi::api::core::v1::Node;
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kube::{Api, Client};
 use kubeclient::{Delivery, Informer};
 use nodeagent_core::trim_node;
@@ -20,9 +20,9 @@ pub const SIMULATED_LABEL: &str = "trireme.io/simulated";
 
 /// Starts an informer of the Nodes, trimmed by [`trim_node`]. Only a simulated machine sees simulated nodes.
 pub fn watch_nodes(client: &Client, env: &Env, is_simulated: bool) -> Informer<Node> {
-    let selection = watcher::Config {
+    let selection = ListParams {
         label_selector: (!is_simulated).then(|| format!("!{SIMULATED_LABEL}")),
-        ..watcher::Config::default()
+        ..ListParams::default()
     };
     Informer::with_delivery(Api::all(client.clone()), selection, DELIVERY, env, trim_node)
 }

@@ -4,8 +4,8 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use kube::api::ListParams;
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::watcher;
 use kube::{Client, Resource};
 use kubeclient::{Changes, Informer};
 use nodeagent_core::PublicKey;
@@ -30,7 +30,7 @@ pub(super) struct ServerKeys {
 
 impl ServerKeys {
     pub async fn watch(client: &Client, env: &Env) -> Self {
-        let named = |name: &str| watcher::Config::default().fields(&format!("metadata.name={name}"));
+        let named = |name: &str| ListParams::default().fields(&format!("metadata.name={name}"));
         let keys = Informer::new(Api::namespaced(client.clone(), NAMESPACE), named(NAME), env);
         let running = Informer::new(
             Api::namespaced(client.clone(), "default"),

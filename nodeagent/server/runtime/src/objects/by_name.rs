@@ -10,7 +10,7 @@
 use crate::connections::{Connections, WatchSlot};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::runtime::watcher;
+use kube::api::ListParams;
 use kube::{Api, Resource};
 use kubeclient::Decode;
 use kubeclient::{Informer, is_unreadable};
@@ -155,7 +155,7 @@ impl<K: Source> ByName<K> {
         let slot = slot
             .inspect_err(|error| tracing::warn!(%error, "failed to watch {namespace}/{name}"))
             .ok()?;
-        let selection = watcher::Config::default().fields(&format!("metadata.name={name}"));
+        let selection = ListParams::default().fields(&format!("metadata.name={name}"));
         let informer = Informer::new(Api::namespaced(slot.client(), namespace), selection, &self.env);
         *state = State::Watched {
             informer: informer.clone(),
