@@ -2,7 +2,6 @@
 
 use nodeagent_network_core::{Family, LocalPod, PodPort, PolicyInput, plan_policies};
 use nodeagent_services_core::{DnsRedirect, ProxySettings, Ruleset};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,8 +20,8 @@ fn addresses(families: &[Family], text: impl Fn(Family) -> String) -> Vec<IpAddr
     families.iter().flat_map(|family| text(*family).parse()).collect()
 }
 
-fn object<T: DeserializeOwned>(value: Value) -> Arc<T> {
-    Arc::new(serde_json::from_value(value).expect("the samples are valid"))
+fn object<T: kubekinds::Decode>(value: Value) -> Arc<T> {
+    Arc::new(kubekinds::from_value(&value).expect("the samples are valid"))
 }
 
 /// Returns the `nft` transaction for a NodePort Service with two endpoints and this `sessionAffinity`.
