@@ -75,11 +75,13 @@ pub async fn load(
     }
     if let Some(names) = &names {
         let catalog = Catalog::change(&access.client, |catalog| {
+            // A server of 0.4.0 drops the entry's own list of these when it changes the record.
             names.iter().for_each(|name| catalog.revive(name));
             // A repair may have dropped the entry during the uploads.
             catalog.adopt(&file, now);
             unsuited.iter().for_each(|other| catalog.exclude(&file, other));
             catalog.name(&file, names);
+            catalog.end(&file);
         });
         let catalog = catalog.await?;
         for agent in reached {
@@ -94,6 +96,8 @@ pub async fn load(
             !rejections.is_empty() || missed.is_empty(),
             "no node was reached; run the command on a server, which keeps the archive and sends it to them later"
         );
+    } else {
+        Catalog::change(&access.client, |catalog| catalog.end(&file)).await?;
     }
     ensure!(rejections.is_empty(), "{}", rejections.join("; "));
     if !missed.is_empty() {

@@ -47,6 +47,8 @@ pub(crate) struct Endpoints {
     access: access::Access,
     health: health::Health,
     statistics: statistics::Caches,
+    /// Held during an import. Several servers may send the same archive, and the runtime would unpack each copy.
+    importing: tokio::sync::Mutex<()>,
 }
 
 /// Serves the node's HTTPS endpoints until cancelled.
@@ -108,6 +110,7 @@ pub(crate) async fn serve(
         access: access::Access::default(),
         health: health::Health::default(),
         statistics: statistics::Caches::default(),
+        importing: tokio::sync::Mutex::default(),
     });
     loop {
         let accepted = tokio::select! {

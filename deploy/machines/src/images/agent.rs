@@ -67,9 +67,12 @@ impl Agent {
 
     /// Removes the names and the archives that the cluster no longer wants.
     pub async fn prune(&self, catalog: &Catalog) -> anyhow::Result<()> {
-        let surplus = catalog
-            .for_architecture(&self.architecture)
-            .surplus(&self.archives().await?);
+        self.prune_among(&self.archives().await?, catalog).await
+    }
+
+    /// Like [`Self::prune`], but leaves alone what the node has got since it listed `present`.
+    pub async fn prune_among(&self, present: &[String], catalog: &Catalog) -> anyhow::Result<()> {
+        let surplus = catalog.for_architecture(&self.architecture).surplus(present);
         for name in &surplus.names {
             self.remove(name).await?;
         }

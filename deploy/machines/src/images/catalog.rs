@@ -37,6 +37,12 @@ struct Load {
     /// The architectures whose nodes have found no image in it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unsuited: BTreeSet<String>,
+    /// The names that were removed before this load. It brings back those that it turns out to have.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    revives: BTreeSet<String>,
+    /// Whether the command is still sending the archive, so that nobody else needs to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_running: bool,
 }
 
 /// What a node must drop: first the names, and then the archives.
@@ -55,14 +61,30 @@ impl Catalog {
         self.loads.iter().any(|load| load.archive == archive)
     }
 
-    /// Makes an archive the newest. It outdates no other until it has [names](Self::name).
+    /// Makes an archive the newest. It outdates no other until it has [names](Self::name), and only the caller
+    /// sends it until the load [ends](Self::end).
     pub fn load(&mut self, archive: &str, at: i64) {
         self.forget(archive);
         self.loads.push(Load {
             archive: archive.to_owned(),
             at,
+            revives: self.removed.clone(),
+            is_running: true,
             ..Load::default()
         });
+    }
+
+    /// Leaves it to the servers to send an archive to the nodes that lack it.
+    pub fn end(&mut self, archive: &str) {
+        for load in self.loads.iter_mut().filter(|load| load.archive == archive) {
+            load.is_running = false;
+        }
+    }
+
+    /// Returns the archives whose loads haven't [ended](Self::end).
+    pub fn running(&self) -> impl Iterator<Item = &str> {
+        let running = self.loads.iter().filter(|load| load.is_running);
+        running.map(|load| load.archive.as_str())
     }
 
     /// Enters an archive that was loaded at `at` without being recorded.
@@ -102,6 +124,9 @@ impl Catalog {
     pub fn name(&mut self, archive: &str, names: &[String]) {
         for load in self.loads.iter_mut().filter(|load| load.archive == archive) {
             load.names = Some(names.iter().cloned().collect());
+            let revives = std::mem::take(&mut load.revives);
+            self.removed
+                .retain(|name| !(revives.contains(name) && load.has(name)));
         }
         let outdated: Vec<_> = self.outdated().map(str::to_owned).collect();
         for archive in &outdated[..outdated.len().saturating_sub(MAX_OUTDATED)] {
@@ -130,6 +155,9 @@ impl Catalog {
 
     pub fn remove(&mut self, name: &str) {
         self.removed.insert(name.to_owned());
+        for load in &mut self.loads {
+            load.revives.remove(name);
+        }
     }
 
     /// Takes a removal back, because the name was loaded again.
@@ -181,6 +209,9 @@ impl Catalog {
         let mut doubtful = Vec::<&Load>::new();
         for (index, load) in self.loads.iter().enumerate() {
             let is_there = present.contains(&load.archive);
+            if load.is_running {
+                continue;
+            }
             if !self.is_needed(index) {
                 doubtful.extend(is_there.then_some(load));
                 continue;
@@ -271,6 +302,7 @@ mod tests {
         for ((archive, names), at) in loads.iter().zip((10..).step_by(10)) {
             catalog.load(archive, at);
             catalog.name(archive, &words(names));
+            catalog.end(archive);
         }
         catalog
     }
@@ -284,6 +316,29 @@ mod tests {
         assert_eq!(catalog.surplus(&words("old new mine")).archives, ["old"]);
         let back = loaded(&[("old", "app"), ("new", "app"), ("old", "app")]);
         assert_eq!(back.outdated().collect::<Vec<_>>(), ["new"]);
+    }
+
+    #[test]
+    fn only_the_command_sends_an_archive_until_its_load_ends() {
+        let mut catalog = loaded(&[("other", "db")]);
+        catalog.load("new", 20);
+        assert_eq!(catalog.to_send(&[]), ["other"]);
+        assert_eq!(catalog.running().collect::<Vec<_>>(), ["new"]);
+        catalog.end("new");
+        assert_eq!(catalog.to_send(&[]), ["other", "new"]);
+    }
+
+    #[test]
+    fn a_load_takes_back_earlier_removals_of_its_names_whoever_learns_them() {
+        let mut catalog = loaded(&[("both", "app db"), ("other", "web")]);
+        for name in ["app", "db", "web"] {
+            catalog.remove(name);
+        }
+        catalog.load("both", 30);
+        catalog.remove("db");
+        catalog.name("both", &words("app db"));
+        assert_eq!(catalog.names().into_iter().collect::<Vec<_>>(), ["app"]);
+        assert_eq!(catalog.outdated().collect::<Vec<_>>(), ["other"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! A server asks each new or changed node which archives it has. It sends the missing ones, from
 //! its own machine or from another node, and has the outdated ones deleted. Several servers may
-//! do this at the same time.
+//! do this at the same time. They leave an archive alone while `trireme image load` is still sending it.
 //!
 //! Other archives in an agent's directory `images` stay on that node, unless they are named after their own digest.
 
@@ -32,6 +32,8 @@ use trireme_host::output::explain;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
+/// A load that runs for this long without a change of the record has probably been interrupted, so servers take it over.
+const LOAD_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long after a start the spreading waits for the repair. Then it goes on with this machine's archives.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -40,6 +42,8 @@ const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Settled {
     catalog: Catalog,
+    /// When this server first saw the record. The time of a load wouldn't do, because it is from another clock.
+    seen_at: Option<Instant>,
     /// The version of each Node when it was asked. Its UID wouldn't do, because a machine that leaves and
     /// joins again keeps its Node and loses its images.
     nodes: BTreeMap<String, Option<String>>,
@@ -86,17 +90,27 @@ async fn reconcile(
         return Ok(());
     }
     let access = Access::by_kubeconfig(&kubeconfig)?;
+    // As on a node, the files are listed before the record is read.
+    let own = archives_in(&kept(&server.data));
     let mut catalog = adopt(&access, server, foreign).await?;
+    if catalog == settled.catalog
+        && catalog.running().next().is_some()
+        && settled.seen_at.is_some_and(|at| at.elapsed() >= LOAD_TIMEOUT)
+    {
+        let ending =
+            |catalog: &mut Catalog| settled.catalog.running().for_each(|archive| catalog.end(archive));
+        catalog = Catalog::change(&access.client, ending).await?;
+    }
     if catalog != settled.catalog {
         *settled = Settled {
             catalog: catalog.clone(),
+            seen_at: Some(Instant::now()),
             ..Settled::default()
         };
     }
     if catalog.is_empty() {
         return Ok(());
     }
-    let own = archives_in(&kept(&server.data));
     for file in catalog.outdated().filter_map(|archive| own.get(archive)) {
         files::remove(file)?;
     }
@@ -211,11 +225,13 @@ async fn settle(
         }
     }
     failure.map_or(Ok(()), Err)?;
-    // A load during the uploads may have made an outdated archive the newest.
+    // A load during the uploads may have made an outdated archive the newest. A load records an archive before it
+    // sends it, so the record is read after the list.
+    let present = agent.archives().await?;
     if Catalog::read(&access.client).await? != planned {
         bail!("the loaded images have changed meanwhile");
     }
-    agent.prune(&planned).await
+    agent.prune_among(&present, &planned).await
 }
 
 /// Returns an archive from this machine, or else from a node. The server then keeps it for the next one.

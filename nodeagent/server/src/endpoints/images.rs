@@ -46,6 +46,7 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
             return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
     };
+    let _importing = endpoints.importing.lock().await;
     match import_archive(&importer, &archive).await {
         Ok(names) => match publish(&endpoints.context, &names).await {
             Ok(()) => response::json(&names),
