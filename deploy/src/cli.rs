@@ -36,7 +36,7 @@ use trireme_machines::given_flags::GivenFlags;
 pub struct Cli {
     // As in minikube, `-p` may come before the command, or between its words. A command that acts on a local
     // cluster declares the flag itself, and clap passes the value on. The others refuse or ignore it.
-    #[arg(short, long, global = true, hide = true)]
+    #[arg(short, long, global = true, hide = true, overrides_with = "profile")]
     profile: Option<String>,
     #[command(subcommand)]
     pub command: Command,
@@ -94,6 +94,10 @@ pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Invocat
     let words = config_file::expand(&program, typed.clone())?;
     let words = minikube::defaults::expand(&program, words)?;
     let matches = program.try_get_matches_from_mut(&words).unwrap_or_else(|error| {
+        // After a lone `-p NAME`, clap would list the hidden commands too.
+        if error.kind() == ErrorKind::MissingSubcommand && aliases::command_index(&words) == words.len() {
+            tree().get_matches_from(&words[..1]);
+        }
         if error.kind() == ErrorKind::MissingRequiredArgument
             && let Some(file) = config_file::named_in(&words)
         {

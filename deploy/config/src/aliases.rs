@@ -60,14 +60,16 @@ pub fn command_index(words: &[OsString]) -> usize {
     words.len() - rest.len()
 }
 
-/// Skips a `-p NAME` at the start of `words`, in any of its spellings.
-pub fn without_profile(words: &[OsString]) -> &[OsString] {
-    let length = match words.first().and_then(|word| word.to_str()) {
-        Some("-p" | "--profile") => 2,
-        Some(word) if word.starts_with("--profile=") || word.starts_with("-p") => 1,
-        _ => 0,
-    };
-    words.get(length..).unwrap_or_default()
+/// Skips each `-p NAME` at the start of `words`, in any of its spellings.
+pub fn without_profile(mut words: &[OsString]) -> &[OsString] {
+    loop {
+        let length = match words.first().and_then(|word| word.to_str()) {
+            Some("-p" | "--profile") => 2,
+            Some(word) if word.starts_with("--profile=") || word.starts_with("-p") => 1,
+            _ => return words,
+        };
+        words = words.get(length..).unwrap_or_default();
+    }
 }
 
 #[cfg(test)]
@@ -84,6 +86,7 @@ mod tests {
         for (typed, resolved) in [
             ("restore f --copy", "backup restore f --copy"),
             ("-p ip ip", "-p ip node ip"),
+            ("-p a -p b ip", "-p a -p b node ip"),
             ("-pa ip", "-pa node ip"),
             ("--profile=a ssh -- ip", "--profile=a node ssh -- ip"),
             ("help config", "help profile defaults"),

@@ -85,10 +85,16 @@ impl Cluster {
                 .step(&format!("bootstrapping the cluster on {}", first.name), founding)
                 .await?;
             if self.source.is_some() {
-                // Print the notices from the restore's log: skipped settings, warnings, and where scheduled
-                // backups will go.
+                // Print the notices from the restore's log: skipped settings, warnings, where scheduled
+                // backups will go, and how to let the workloads run.
                 let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
-                let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups", "  changed"];
+                let remarks = [
+                    "  NOT RESTORED",
+                    "  WARNING",
+                    "  scheduled backups",
+                    "  changed",
+                    "  no workload",
+                ];
                 let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
                 said.lines().filter(is_remark).for_each(|line| println!("{line}"));
                 if self.profile.api_faults {

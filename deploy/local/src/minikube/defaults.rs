@@ -6,7 +6,7 @@ use super::Defaults;
 use crate::cli::Cli;
 use crate::profile::{self, Profile};
 use crate::{sandbox, simulated};
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use serde_json::{Map, Value};
@@ -31,6 +31,7 @@ pub fn run(command: &Defaults) -> anyhow::Result<()> {
             check(name, values)?;
             let values: Vec<Value> = values.iter().map(|value| value.as_str().into()).collect();
             let value = match <[Value; 1]>::try_from(values) {
+                Ok([value]) if is_switch(name) => Value::Bool(value == "true"),
                 Ok([value]) => value,
                 Err(values) => Value::Array(values),
             };
@@ -118,6 +119,13 @@ fn check(name: &str, values: &[String]) -> anyhow::Result<()> {
     if !known.contains(&name) {
         bail!("`trireme up` has no flag `{name}`; flags: {}", known.join(", "));
     }
+    if is_switch(name) {
+        ensure!(
+            matches!(values, [value] if value == "true" || value == "false"),
+            "`{name}` takes `true` or `false`"
+        );
+        return Ok(());
+    }
     let flags = values.iter().map(|value| format!("--{name}={value}"));
     let words = ["trireme", UP].map(str::to_owned).into_iter().chain(flags);
     if let Err(error) = program.try_get_matches_from(words) {
@@ -166,6 +174,8 @@ mod tests {
         let check = |name: &str, value: &str| check(name, &[value.to_owned()]);
         check("nodes", "3").expect("good");
         check("registry-mirror", "docker.io=http://10.0.0.1:5000").expect("good");
+        check("ha", "true").expect("a switch");
+        check("ha", "3").expect_err("no value of a switch");
         let wrong = check("nodes", "many").expect_err("no number").to_string();
         assert!(wrong.starts_with("invalid value 'many'"), "{wrong}");
         assert!(!wrong.contains('\n'), "{wrong}");
