@@ -13,7 +13,7 @@ use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
 use kvstore_storage::MemoryDisk;
 use nodeagent_server::{FakeBehaviour, FakeDisk, FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig};
 use scheduler_server::{Scheduler, SchedulerConfig};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -103,6 +103,8 @@ pub(crate) struct Hardware {
     pub(crate) node: NodeHardware,
     pub(crate) signing_key_pem: Arc<str>,
     pub(crate) has_budgets: bool,
+    /// The shortcuts of each boot, for the report.
+    pub(crate) shortcuts: Rc<RefCell<Vec<Arc<Shortcuts>>>>,
 }
 
 /// Runs all roles of a machine from one boot to the next power failure. A store that stops by
@@ -112,6 +114,7 @@ pub(crate) struct Hardware {
 pub(crate) async fn live(hardware: Hardware, mut env: Env, exits: Exits) {
     // The tokens have their own generator, so they don't shift the random numbers of the components.
     env.shortcuts = Some(Shortcuts::new(Random::seeded(0)));
+    hardware.shortcuts.borrow_mut().extend(env.shortcuts.clone());
     env.machine_faults = Some(Arc::default());
     let name = hardware.machine.name;
     let asked = hardware.node.terminator.boot();

@@ -51,6 +51,8 @@ pub struct Report {
     pub ending: Ending,
     pub failovers: Failovers,
     pub watches: usize,
+    /// The requests that have reached API servers through memory, and those that have reached the store so.
+    pub shortcuts: [u64; 2],
 }
 
 impl fmt::Display for Report {
@@ -60,6 +62,11 @@ impl fmt::Display for Report {
         for line in self.failovers.lines() {
             writeln!(f, "{line}")?;
         }
+        let [to_api, to_store] = self.shortcuts;
+        writeln!(
+            f,
+            "shortcuts: {to_api} requests to API servers, {to_store} to the store"
+        )?;
         write!(
             f,
             "{} seed {} {} after {:?} simulated ({:?} to heal): revision {}, {} watches, {} faults, {} events, trace {:016x}",
@@ -221,7 +228,11 @@ pub fn run(options: Options) -> Report {
         &seeds.trace,
         || final_state::lines(&changes),
     );
+    let boots = hardware.values().flat_map(|machine| machine.shortcuts.take());
+    let boots: Vec<_> = boots.collect();
     Report {
+        shortcuts: ["apiserver", "kvstore"]
+            .map(|server| boots.iter().map(|boot| boot.requests_to(server)).sum()),
         ending,
         failovers,
         watches: sessions.len(),
@@ -263,6 +274,7 @@ pub(crate) fn populate(
             node: NodeHardware::new(number + 1, nodes),
             signing_key_pem: Arc::clone(&key),
             has_budgets,
+            shortcuts: std::rc::Rc::default(),
         };
         all.insert(machine.name, hardware.clone());
         let boot = seeds.boots_in(network_model, machine.name, &hardware.node.skew);

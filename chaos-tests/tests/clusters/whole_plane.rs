@@ -48,8 +48,11 @@ pub fn detected(arguments: &str, promise: &str) {
 }
 
 #[test]
-fn an_all_in_one_machine_keeps_its_promises() {
-    kept("--seed 2 --topology all-in-one --trouble-ms 6000 --tenants jobs,cron-jobs");
+fn an_all_in_one_machine_keeps_its_promises_with_requests_through_shortcuts() {
+    let (kept, text) = world("--seed 2 --topology all-in-one --trouble-ms 6000 --tenants jobs,cron-jobs");
+    assert!(kept, "{text}");
+    let line = text.lines().find(|line| line.starts_with("shortcuts: "));
+    assert!(line.is_some_and(|line| !line.contains(" 0 ")), "{text}");
 }
 
 #[test]

@@ -64,6 +64,14 @@ impl Shortcuts {
         self.by_token.lock().get(response.get(HEADER)?).cloned()
     }
 
+    /// Returns how many requests have reached the server with this label.
+    pub fn requests_to(&self, server: &str) -> u64 {
+        let requests = self.requests.lock();
+        requests
+            .get(server)
+            .map_or(0, |count| count.load(Ordering::Relaxed))
+    }
+
     /// The counter `trireme_shortcut_requests_total`, in Prometheus' text format.
     pub fn metrics(&self) -> String {
         const NAME: &str = "trireme_shortcut_requests_total";
