@@ -231,7 +231,7 @@ pub fn run(options: Options) -> Report {
     let boots = hardware.values().flat_map(|machine| machine.shortcuts.take());
     let boots: Vec<_> = boots.collect();
     Report {
-        shortcuts: ["apiserver", "kvstore"]
+        shortcuts: ["apiserver", "store"]
             .map(|server| boots.iter().map(|boot| boot.requests_to(server)).sum()),
         ending,
         failovers,

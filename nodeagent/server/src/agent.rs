@@ -449,11 +449,8 @@ impl Tasks {
         service_rules: Option<Arc<dyn RulesetSink>>,
         cancel: CancellationToken,
     ) -> OwnPods {
-        let selection = ListParams {
-            page_size: None,
-            ..ListParams::default()
-        };
-        let selection = selection.fields(&format!("spec.nodeName={}", self.context.config.node_name));
+        let selection =
+            ListParams::default().fields(&format!("spec.nodeName={}", self.context.config.node_name));
         let bound = Arc::new(Informer::new(
             Api::all(self.context.client.clone()),
             selection,
