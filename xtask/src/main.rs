@@ -61,7 +61,7 @@ fn run() -> anyhow::Result<()> {
     match task {
         Task::Up { release, arguments } => up::run(root, release, &arguments),
         Task::Setup => setup::everything(),
-        Task::Rocksdb => rocksdb::ensure(root),
+        Task::Rocksdb => rocksdb::ensure_for(root, rocksdb::Build::Optimised),
         Task::Verify { step: Some(name), .. } => verify::step(root, &name),
         Task::Verify { only, .. } => verify::run(root, &words(&only)),
         Task::Test(tests) if tests.quick => test::quick(root),

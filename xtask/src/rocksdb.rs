@@ -2,7 +2,7 @@
 //!
 //! The crate `librocksdb-sys` would compile some 340 C++ files one by one, about 30 CPU minutes, again
 //! for every profile and target directory. This module includes the files that the store needs from a few
-//! generated ones, and optimises only those on its hot paths. The crate then links the library through
+//! generated ones, and optimises only those on its hot paths, or none for a quick build. The crate links the library through
 //! `ROCKSDB_LIB_DIR`, which `.cargo/config.toml` points at the link `.build/rocksdb` that this module makes.
 //!
 //! - The library is cached by crate version, compiler, flags and levels.
@@ -13,6 +13,8 @@
 //! - Sources and defines follow the crate's own `build.rs` and `rocksdb_lib_sources.txt`.
 
 mod parts;
+
+pub use parts::Build;
 
 use crate::{paths, shell};
 use anyhow::{Context as _, bail, ensure};
@@ -59,12 +61,17 @@ const FLAGS: &[&str] = &[
     "-DROCKSDB_RANGESYNC_PRESENT",
 ];
 
-/// Links `.build/rocksdb` to the library for this machine, which is built first when there is none yet.
+/// Links `.build/rocksdb` to the library of quick builds, which is built first when there is none yet.
 ///
 /// # Errors
 /// When the sources can't be fetched or the compiler fails.
 pub fn ensure(root: &Path) -> anyhow::Result<()> {
-    link(root, &library(root, None)?)
+    ensure_for(root, Build::Quick)
+}
+
+/// Like [`ensure`], for either build.
+pub fn ensure_for(root: &Path, kind: Build) -> anyhow::Result<()> {
+    link(root, &library(root, None, kind)?)
 }
 
 /// Returns the directory that holds `librocksdb.a`, and builds the library if it is missing.
@@ -72,7 +79,7 @@ pub fn ensure(root: &Path) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// When the sources can't be fetched or the compiler fails.
-pub fn library(root: &Path, compiler: Option<String>) -> anyhow::Result<PathBuf> {
+pub fn library(root: &Path, compiler: Option<String>, kind: Build) -> anyhow::Result<PathBuf> {
     let sources = Sources::locate(root)?;
     let compiler = compiler
         .or_else(|| std::env::var("CXX").ok())
@@ -83,12 +90,12 @@ pub fn library(root: &Path, compiler: Option<String>) -> anyhow::Result<PathBuf>
         "{}-{compiler}{}-{:08x}",
         sources.version,
         version.trim(),
-        fingerprint(),
+        fingerprint(kind),
     ));
     if directory.join("librocksdb.a").is_file() {
         println!("RocksDB {} is at {}", sources.version, directory.display());
     } else {
-        build(&sources, &compiler, &directory)?;
+        build(&sources, &compiler, kind, &directory)?;
     }
     Ok(directory)
 }
@@ -167,21 +174,21 @@ fn package(metadata: &Value, name: &str) -> anyhow::Result<(String, PathBuf)> {
     Ok((version.to_owned(), directory.to_owned()))
 }
 
-fn fingerprint() -> u32 {
+fn fingerprint(kind: Build) -> u32 {
     let mut hasher = DefaultHasher::new();
-    (FLAGS, parts::LEVELS).hash(&mut hasher);
+    (FLAGS, parts::LEVELS, kind).hash(&mut hasher);
     // Half of the hash is enough, and eight hex digits keep the path readable.
     (hasher.finish() >> 32) as u32
 }
 
-fn build(sources: &Sources, compiler: &str, directory: &Path) -> anyhow::Result<()> {
+fn build(sources: &Sources, compiler: &str, kind: Build, directory: &Path) -> anyhow::Result<()> {
     let start = Instant::now();
     let mut work = directory.as_os_str().to_owned();
     work.push(format!(".{}.partial", std::process::id()));
     let work = PathBuf::from(work);
     std::fs::create_dir_all(&work).with_context(|| format!("making {}", work.display()))?;
     let list = sources.list()?;
-    let parts = parts::divide(&list.split_whitespace().collect::<Vec<_>>(), parts::LEVELS)?;
+    let parts = parts::divide(&list.split_whitespace().collect::<Vec<_>>(), parts::LEVELS, kind)?;
     println!(
         "building RocksDB {} once, in {} parts",
         sources.version,

@@ -19,7 +19,7 @@ pub enum Task {
     },
     /// Install the Debian packages that building, running and testing need
     Setup,
-    /// Build the RocksDB library once, outside the target directory
+    /// Build the optimised RocksDB library once, for `cargo install` and `cargo build --release`
     Rocksdb,
     /// Run the tiers `portable`, `lints`, `system` and `extended`
     Verify {

@@ -28,7 +28,9 @@ pub fn run(root: &Path, is_release: bool, args: &[String]) -> anyhow::Result<()>
         }
         package::bundle::install(privilege)
     })?;
-    shell::step("2/4 RocksDB", || rocksdb::ensure(root))?;
+    shell::step("2/4 RocksDB", || {
+        rocksdb::ensure_for(root, rocksdb::Build::new(is_release))
+    })?;
     let built = shell::step("3/4 Trireme", || {
         if is_release {
             package::build(root, true, platform)

@@ -26,7 +26,7 @@ pub fn build_program(
     is_release: bool,
     platform: Platform,
 ) -> anyhow::Result<PathBuf> {
-    let library = rocksdb::library(root, platform.cross_compiler())?;
+    let library = rocksdb::library(root, platform.cross_compiler(), rocksdb::Build::new(is_release))?;
     let target = shell::target_dir(root)?;
     // Use a separate target directory: the flags differ from other builds', so each would invalidate the
     // other's artifacts.

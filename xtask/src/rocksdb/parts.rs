@@ -5,9 +5,23 @@ use anyhow::{bail, ensure};
 pub const LEVELS: &str = include_str!("levels.txt");
 /// Smaller parts can use more cores and need less memory. Larger parts parse the headers, and instantiate their
 /// templates, less often.
-const FILES_IN_A_PART: usize = 128;
+const FILES_IN_A_PART: usize = 144;
 /// The optimisation levels, highest first. The last one is the default.
 const FLAGS: [&str; 3] = ["-O2", "-O1", "-Og"];
+
+/// The build of Trireme that a library is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Build {
+    /// All files get the lowest level, which saves a third of the time.
+    Quick,
+    Optimised,
+}
+
+impl Build {
+    pub fn new(is_release: bool) -> Self {
+        if is_release { Self::Optimised } else { Self::Quick }
+    }
+}
 
 /// Source files that one compiler process compiles together.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,7 +40,7 @@ struct Rule<'a> {
 ///
 /// # Errors
 /// When `levels` has an unknown level, or a prefix that matches none of the `files`.
-pub fn divide<'a>(files: &[&'a str], levels: &str) -> anyhow::Result<Vec<Part<'a>>> {
+pub fn divide<'a>(files: &[&'a str], levels: &str, build: Build) -> anyhow::Result<Vec<Part<'a>>> {
     let rules = parse(levels)?;
     for Rule { prefix, .. } in &rules {
         ensure!(
@@ -34,12 +48,17 @@ pub fn divide<'a>(files: &[&'a str], levels: &str) -> anyhow::Result<Vec<Part<'a
             "levels.txt names {prefix}, which this version of RocksDB doesn't have"
         );
     }
+    let lowest = FLAGS.last().copied();
     let level_of = |file: &str| {
-        rules
+        let level = rules
             .iter()
             .filter(|rule| file.starts_with(rule.prefix))
             .max_by_key(|rule| rule.prefix.len())
-            .map_or(FLAGS.last().copied(), |rule| rule.optimisation)
+            .map_or(lowest, |rule| rule.optimisation);
+        match build {
+            Build::Quick => level.and(lowest),
+            Build::Optimised => level,
+        }
     };
     let mut parts = Vec::new();
     for optimisation in FLAGS {
@@ -73,7 +92,7 @@ fn parse(levels: &str) -> anyhow::Result<Vec<Rule<'_>>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Part, divide};
+    use super::{Build, Part, divide};
 
     const FILES: [&str; 3] = ["db/a.cc", "util/b.cc", "util/c.cc"];
 
@@ -84,14 +103,27 @@ mod tests {
             files: vec![file],
         };
         assert_eq!(
-            divide(&FILES, "# why\n-O2 util/c\n\nskip util/\n").expect("valid"),
+            divide(&FILES, "# why\n-O2 util/c\n\nskip util/\n", Build::Optimised).expect("valid"),
             [part("-O2", "util/c.cc"), part("-Og", "db/a.cc")]
         );
     }
 
     #[test]
+    fn a_quick_build_has_the_same_files_at_the_lowest_level() {
+        let parts = divide(&FILES, "-O2 util/c\nskip util/", Build::Quick).expect("valid");
+        let files = vec!["db/a.cc", "util/c.cc"];
+        assert_eq!(
+            parts,
+            [Part {
+                optimisation: "-Og",
+                files
+            }]
+        );
+    }
+
+    #[test]
     fn a_renamed_file_does_not_silently_lose_its_level() {
-        let error = divide(&FILES, "-O2 db/a db/gone").expect_err("stale");
+        let error = divide(&FILES, "-O2 db/a db/gone", Build::Quick).expect_err("stale");
         assert!(error.to_string().contains("db/gone"), "{error}");
     }
 }
