@@ -8,6 +8,8 @@ pub const LEVELS: &str = include_str!("levels.txt");
 const FILES_IN_A_PART: usize = 144;
 /// The optimisation levels, highest first. The last one is the default.
 const FLAGS: [&str; 3] = ["-O2", "-O1", "-Og"];
+/// GCC can't compile this checksum at the lowest level, because it must inline calls through pointers.
+const NEEDS_INLINING: &str = "util/xxhash";
 
 /// The build of Trireme that a library is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -56,8 +58,8 @@ pub fn divide<'a>(files: &[&'a str], levels: &str, build: Build) -> anyhow::Resu
             .max_by_key(|rule| rule.prefix.len())
             .map_or(lowest, |rule| rule.optimisation);
         match build {
-            Build::Quick => level.and(lowest),
-            Build::Optimised => level,
+            Build::Quick if !file.starts_with(NEEDS_INLINING) => level.and(lowest),
+            Build::Quick | Build::Optimised => level,
         }
     };
     let mut parts = Vec::new();
