@@ -12,6 +12,8 @@ mod deny;
 mod edges;
 mod fuzz;
 mod manual;
+#[cfg(test)]
+mod map;
 mod notices;
 mod package;
 mod paths;
