@@ -35,6 +35,8 @@ mod verify;
 mod vm;
 mod workflows;
 
+use build_features as _;
+
 use anyhow::Context as _;
 use clap::Parser as _;
 use std::path::Path;
