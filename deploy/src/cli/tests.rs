@@ -256,6 +256,7 @@ fn a_profile_may_stand_before_a_command_or_between_its_words() {
         "-p ha ssh -- mkdir -p x",
         "-p ha kubectl patch -p x",
         "-p x status -p ha",
+        "-p x -p ha ip",
     ] {
         let arguments = read(line).arguments;
         assert_eq!(arguments.get_one("profile"), Some(&"ha".to_owned()), "{line}");
