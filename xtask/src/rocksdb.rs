@@ -28,8 +28,27 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-/// The memory that one compiler process needs.
-const COMPILER_MIB: usize = 2048;
+/// How much one compiler process takes on.
+struct Load {
+    files: usize,
+    /// The size of its heap at which GCC begins to collect garbage.
+    heap_mib: usize,
+    /// The memory that it then needs.
+    peak_mib: usize,
+}
+
+/// Large parts parse the headers, and instantiate their templates, less often. That saves a third of the time.
+const LARGE: Load = Load {
+    files: 144,
+    heap_mib: 1024,
+    peak_mib: 3200,
+};
+/// For machines on which [`LARGE`] wouldn't fit.
+const SMALL: Load = Load {
+    files: 64,
+    heap_mib: 128,
+    peak_mib: 2048,
+};
 
 /// No flag names an instruction set. RocksDB would choose it at compile time, and die on a CPU without it.
 /// The store has no use for its hardware CRC32C: blocks have XXH3 checksums, and its write-ahead log is off.
@@ -39,8 +58,6 @@ const FLAGS: &[&str] = &[
     "-fdata-sections",
     "-fPIE",
     "-fvisibility=hidden",
-    // GCC's garbage collector would start at 128 MiB, and take a twelfth of the time.
-    "--param=ggc-min-heapsize=1048576",
     "-std=c++20",
     "-w",
     "-include",
@@ -188,7 +205,14 @@ fn build(sources: &Sources, compiler: &str, kind: Build, directory: &Path) -> an
     let work = PathBuf::from(work);
     std::fs::create_dir_all(&work).with_context(|| format!("making {}", work.display()))?;
     let list = sources.list()?;
-    let parts = parts::divide(&list.split_whitespace().collect::<Vec<_>>(), parts::LEVELS, kind)?;
+    let memory = available_mib();
+    let load = if memory >= LARGE.peak_mib { LARGE } else { SMALL };
+    let parts = parts::divide(
+        &list.split_whitespace().collect::<Vec<_>>(),
+        parts::LEVELS,
+        kind,
+        load.files,
+    )?;
     println!(
         "building RocksDB {} once, in {} parts",
         sources.version,
@@ -216,12 +240,14 @@ fn build(sources: &Sources, compiler: &str, kind: Build, directory: &Path) -> an
         let mut job = Command::new(compiler);
         job.current_dir(&objects)
             .args([part.optimisation, &neutral])
+            .arg(format!("--param=ggc-min-heapsize={}", load.heap_mib << 10))
             .args(FLAGS);
         job.args(sources.includes()).args(["-c", &source]);
         jobs.push(job);
         combine.arg(format!("part{number}.o"));
     }
-    compile(jobs)?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    compile(jobs, (memory / load.peak_mib).clamp(1, cores))?;
     shell::run(&mut combine)?;
     shell::run(
         Command::new("ar")
@@ -243,9 +269,7 @@ fn build(sources: &Sources, compiler: &str, kind: Build, directory: &Path) -> an
     Ok(())
 }
 
-/// Returns how many compilers the cores and the available memory allow at once.
-fn parallelism() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+fn available_mib() -> usize {
     let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kibibytes = memory.lines().find_map(|line| {
         line.strip_prefix("MemAvailable:")?
@@ -254,17 +278,17 @@ fn parallelism() -> usize {
             .parse::<usize>()
             .ok()
     });
-    (kibibytes.unwrap_or(0) / 1024 / COMPILER_MIB).clamp(1, cores)
+    kibibytes.unwrap_or(0) / 1024
 }
 
 /// Runs the compilers, and prints the progress.
-fn compile(jobs: Vec<Command>) -> anyhow::Result<()> {
+fn compile(jobs: Vec<Command>, parallelism: usize) -> anyhow::Result<()> {
     let total = jobs.len();
     let done = AtomicUsize::new(0);
     let waiting = Mutex::new(jobs.into_iter());
     let next = || waiting.lock().ok()?.next();
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..parallelism())
+        let workers: Vec<_> = (0..parallelism)
             .map(|_| {
                 scope.spawn(|| -> anyhow::Result<()> {
                     while let Some(mut job) = next() {

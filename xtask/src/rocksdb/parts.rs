@@ -3,9 +3,6 @@
 use anyhow::{bail, ensure};
 
 pub const LEVELS: &str = include_str!("levels.txt");
-/// Smaller parts can use more cores and need less memory. Larger parts parse the headers, and instantiate their
-/// templates, less often.
-const FILES_IN_A_PART: usize = 144;
 /// The optimisation levels, highest first. The last one is the default.
 const FLAGS: [&str; 3] = ["-O2", "-O1", "-Og"];
 /// GCC can't compile this checksum at the lowest level, because it must inline calls through pointers.
@@ -38,11 +35,16 @@ struct Rule<'a> {
     optimisation: Option<&'static str>,
 }
 
-/// Returns the parts, the most optimised first.
+/// Returns the parts, the most optimised first. Each has at most `size` files.
 ///
 /// # Errors
 /// When `levels` has an unknown level, or a prefix that matches none of the `files`.
-pub fn divide<'a>(files: &[&'a str], levels: &str, build: Build) -> anyhow::Result<Vec<Part<'a>>> {
+pub fn divide<'a>(
+    files: &[&'a str],
+    levels: &str,
+    build: Build,
+    size: usize,
+) -> anyhow::Result<Vec<Part<'a>>> {
     let rules = parse(levels)?;
     for Rule { prefix, .. } in &rules {
         ensure!(
@@ -66,7 +68,7 @@ pub fn divide<'a>(files: &[&'a str], levels: &str, build: Build) -> anyhow::Resu
     for optimisation in FLAGS {
         let mut files = files.to_vec();
         files.retain(|file| level_of(file) == Some(optimisation));
-        parts.extend(files.chunks(FILES_IN_A_PART).map(|files| Part {
+        parts.extend(files.chunks(size).map(|files| Part {
             optimisation,
             files: files.to_vec(),
         }));
@@ -105,14 +107,14 @@ mod tests {
             files: vec![file],
         };
         assert_eq!(
-            divide(&FILES, "# why\n-O2 util/c\n\nskip util/\n", Build::Optimised).expect("valid"),
+            divide(&FILES, "# why\n-O2 util/c\n\nskip util/\n", Build::Optimised, 2).expect("valid"),
             [part("-O2", "util/c.cc"), part("-Og", "db/a.cc")]
         );
     }
 
     #[test]
     fn a_quick_build_has_the_same_files_at_the_lowest_level() {
-        let parts = divide(&FILES, "-O2 util/c\nskip util/", Build::Quick).expect("valid");
+        let parts = divide(&FILES, "-O2 util/c\nskip util/", Build::Quick, 2).expect("valid");
         let files = vec!["db/a.cc", "util/c.cc"];
         assert_eq!(
             parts,
@@ -125,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_renamed_file_does_not_silently_lose_its_level() {
-        let error = divide(&FILES, "-O2 db/a db/gone", Build::Quick).expect_err("stale");
+        let error = divide(&FILES, "-O2 db/a db/gone", Build::Quick, 2).expect_err("stale");
         assert!(error.to_string().contains("db/gone"), "{error}");
     }
 }
