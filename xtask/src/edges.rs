@@ -303,6 +303,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "nodeagent-pod-core",
             "nodeagent-network-core",
             "nodeagent-services-core",
+            "kubekinds",
             "kuberules",
             "quantity",
         ],
