@@ -138,7 +138,7 @@ const RULES: &[Rule] = {
         Rule(Simulations, Named(&["etcd", "manager", "scheduler"]), &["simulation::", "staleness::"]),
         Rule(Portable, Named(&[
             "api", "rules", "etcd", "storage", "backup", "decisions", "life_of_a_pod",
-            "expressions", "quantities", "releases", "secrets", "transcoding",
+            "expressions", "generated", "quantities", "releases", "secrets", "transcoding",
         ]), ALL),
         // One simulation of each topology.
         Rule(Portable, Named(&["clusters"]), &["_keeps_its_promises"]),
