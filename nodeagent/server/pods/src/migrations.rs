@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(found(), None);
         write("proc/6/mountinfo/unreadable", "");
         assert!(find_old_container(&root.path().join("pods"), &root.path().join("proc")).is_err());
-        fs::remove_dir_all(root.path().join("proc/6")).unwrap();
+        disk::remove_tree(&root.path().join("proc/6")).unwrap();
 
         write("proc/9/mountinfo", &mount("a/containers/c/0.termination"));
         assert_eq!(found().as_deref(), Some("a"));
